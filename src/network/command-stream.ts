@@ -1,3 +1,4 @@
+import { Uint8ArrayList } from 'uint8arraylist'
 import type { Connection, Libp2p, Stream } from '@libp2p/interface'
 import {
   type CommandChannel,
@@ -9,12 +10,15 @@ import { deadline } from '../util/deadline.ts'
 import { connectionTo } from './blob-client.ts'
 import { scalePeerTimeout } from './peer-timeouts.ts'
 import { framed, StreamReader, toError, write } from './stream-io.ts'
+import { BLOCK_BYTES } from '../protocol/caller-files.ts'
+import { BULK_WRITE_BYTES } from './libp2p/packets.ts'
+import { openWindow, WINDOW_BYTES } from './libp2p/muxer.ts'
 
 const MAX_MESSAGE_BYTES = 256 * 1024 * 1024
-const WRITE_BYTES = 256 * 1024
 const BATCH_DELAY_MS = 100
 const OPEN_TIMEOUT_MS = 10_000
 const NO_PAYLOAD: Uint8Array = new Uint8Array()
+const sharedPayload = Buffer.allocUnsafeSlow(BLOCK_BYTES)
 
 export interface CommandServer {
   readonly isOwn: (peer: string) => boolean
@@ -52,7 +56,7 @@ export async function dialChannel<Out, In>(
   }
 }
 
-/** A message is two length-prefixed frames: JSON, then its payload. */
+/** Only for trusted peers. A message is two length-prefixed frames: JSON, then its payload. */
 export class StreamChannel<Out, In> implements CommandChannel<Out, In> {
   readonly #stream: Stream
   readonly #reader: StreamReader
@@ -64,7 +68,8 @@ export class StreamChannel<Out, In> implements CommandChannel<Out, In> {
 
   constructor(stream: Stream) {
     this.#stream = stream
-    this.#reader = new StreamReader(stream)
+    this.#reader = new StreamReader(stream, WINDOW_BYTES)
+    openWindow(stream)
   }
 
   send(message: Out, { payload = NO_PAYLOAD, canWait = false } = {}): void {
@@ -78,7 +83,7 @@ export class StreamChannel<Out, In> implements CommandChannel<Out, In> {
   }
 
   async drained(): Promise<void> {
-    if (this.#unsentBytes >= WRITE_BYTES) {
+    if (this.#unsentBytes >= BULK_WRITE_BYTES) {
       this.#flush()
       await this.#writing
     }
@@ -89,8 +94,10 @@ export class StreamChannel<Out, In> implements CommandChannel<Out, In> {
     const decoder = new TextDecoder()
     for (;;) {
       const json = await this.#reader.readMessage(MAX_MESSAGE_BYTES)
-      const payload = await this.#reader.readMessage(MAX_MESSAGE_BYTES)
-      if (json === undefined || payload === undefined) return
+      const length = await this.#reader.nextLength(MAX_MESSAGE_BYTES)
+      if (json === undefined || length === undefined) return
+      const payload = length <= BLOCK_BYTES ? sharedPayload.subarray(0, length) : new Uint8Array(length)
+      this.#reader.takeInto(payload)
       handle(JSON.parse(decoder.decode(json)) as In, payload)
     }
   }
@@ -103,12 +110,14 @@ export class StreamChannel<Out, In> implements CommandChannel<Out, In> {
     clearTimeout(this.#timer)
     clearImmediate(this.#immediate)
     this.#timer = this.#immediate = undefined
-    const bytes = Buffer.concat(this.#queue)
+    // A large payload is flushed at once, so it comes last. It is not copied.
+    const large = (this.#queue.at(-1)?.length ?? 0) >= BULK_WRITE_BYTES ? this.#queue.splice(-1) : []
+    const bytes = new Uint8ArrayList(Buffer.concat(this.#queue), ...large)
     this.#queue = []
     this.#writing = this.#writing
       .then(async () => {
-        for (let at = 0; at < bytes.length; at += WRITE_BYTES)
-          await write(this.#stream, bytes.subarray(at, at + WRITE_BYTES))
+        for (let at = 0; at < bytes.length; at += BULK_WRITE_BYTES)
+          await write(this.#stream, bytes.sublist(at, Math.min(bytes.length, at + BULK_WRITE_BYTES)))
         this.#unsentBytes -= bytes.length
       })
       .catch(() => this.close())

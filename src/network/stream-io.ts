@@ -197,6 +197,13 @@ export class StreamReader {
     }
   }
 
+  /** Fills a buffer with the body that `nextLength` has waited for. */
+  takeInto(target: Uint8Array): void {
+    const count = this.#queue.takeInto(target, 0, target.length)
+    if (count < target.length) throw truncated(target.length, count)
+    this.#consumed()
+  }
+
   async #takeLength(prefixBytes: number, max: number, signal?: AbortSignal): Promise<number> {
     const length = varint.decode(this.#queue.take(prefixBytes))
     if (length > max) throw new PeerFault('FRAME_TOO_LARGE', `a message of ${length} bytes is over the limit of ${max}`)

@@ -299,7 +299,7 @@ export interface Sender<Out> {
 
 /** An ordered stream of messages in both directions. */
 export interface CommandChannel<Out, In> extends Sender<Out> {
-  /** Handles messages until the channel ends. Rejects if it breaks. */
+  /** Handles messages until the channel ends. Rejects if it breaks. A payload is overwritten after its call. */
   readonly receive: (handle: (message: In, payload: Uint8Array) => void) => Promise<void>
   readonly close: () => void
 }

@@ -11,11 +11,12 @@ import {
   type WorkerJobMessage
 } from '../../protocol/commands.ts'
 import { errorMessage } from '../../model/errors.ts'
-import { sendBlock } from '../../protocol/block-compression.ts'
+import { BlockSender } from '../../protocol/block-compression.ts'
 import { parseBlockKey } from '../../protocol/caller-files.ts'
 import { removeEntry } from '../shared/tree.ts'
 import { raceTimeout } from '../../util/deadline.ts'
 import type { FileSource } from './project-files.ts'
+import { TimeSlicer } from '../../util/time-slicing.ts'
 
 const OUTPUT_TIMEOUT_MS = 2000
 
@@ -35,11 +36,14 @@ export class JobMember {
   #probeFile: string | undefined
   /** files go out one after the other */
   #uploads = Promise.resolve()
+  readonly #blocks: BlockSender
+  readonly #slicer = new TimeSlicer()
   #output: PromiseWithResolvers<readonly RunningOutput[]> | undefined
 
   constructor(machine: JobMachine, to: Sender<CoordinatorJobMessage>) {
     this.machine = machine
     this.to = to
+    this.#blocks = new BlockSender(to)
   }
 
   get isClosed(): boolean {
@@ -79,6 +83,7 @@ export class JobMember {
         if (this.#isClosed) return
         if (parseBlockKey(key) === undefined) await sendBlob(this.to, key, files.read(key), () => this.#isClosed)
         else await this.#sendBlock(key, files)
+        await this.#slicer.yieldIfDue()
       }
     })
   }
@@ -98,8 +103,7 @@ export class JobMember {
 
   async #sendBlock(name: string, files: FileSource): Promise<void> {
     try {
-      for await (const block of files.read(name)) await sendBlock(this.to, name, block)
-      await this.to.drained()
+      for await (const block of files.read(name)) await this.#blocks.send(name, block)
     } catch (error) {
       this.to.send({ type: 'blob', name, isLast: true, error: errorMessage(error) })
     }

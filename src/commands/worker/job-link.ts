@@ -1,5 +1,6 @@
 import { createReadStream } from 'node:fs'
 import { sendBlob, type Sender, type WorkerJobMessage } from '../../protocol/commands.ts'
+import { BLOCK_BYTES } from '../../protocol/caller-files.ts'
 
 type JobSender = Sender<WorkerJobMessage>
 
@@ -38,7 +39,8 @@ export class JobLink implements JobSender {
     const isCurrent = (): boolean => this.#to === to
     const bound: JobSender = { send: (...args) => (isCurrent() ? to.send(...args) : undefined), drained: to.drained }
     const isUnwanted = (): boolean => !isCurrent() || signal?.aborted === true
-    for (const [name, path] of files) if (isCurrent()) await sendBlob(bound, name, createReadStream(path), isUnwanted)
+    for (const [name, path] of files)
+      if (isCurrent()) await sendBlob(bound, name, createReadStream(path, { highWaterMark: BLOCK_BYTES }), isUnwanted)
     return isCurrent()
   }
 

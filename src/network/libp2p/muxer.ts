@@ -11,7 +11,7 @@ import { PeerFault } from '../peer-faults.ts'
 import { applyFlowControl, toError } from '../stream-io.ts'
 
 /** Maximum stream window, and therefore frame size. */
-const WINDOW_BYTES = 4 * 1024 * 1024
+export const WINDOW_BYTES = 4 * 1024 * 1024
 const HEADER_BYTES = 12
 const DATA_FRAME = 0
 const GO_AWAY_FRAME = 3
@@ -249,23 +249,33 @@ function chargeAbnormalUpdates(stream: MuxedStream, spend: (cost: number) => voi
 /** States in which we have sent SYN or ACK. A peer can send data without ever acknowledging. */
 const [SYN_SENT, ESTABLISHED] = [1, 3]
 
+/** Credit that is held back is missing from the data in flight. */
+const MAX_UNGRANTED_BYTES = 500 * 1024
+
 /**
- * Sends a window update only once half the window is used. Yamux sends one per frame, which costs a sixth of the CPU
- * time with many small messages.
+ * Sends a window update only once half the window, or `MAX_UNGRANTED_BYTES`, is used. Yamux sends one per frame, which
+ * costs a sixth of the CPU time with many small messages.
  */
 function batchWindowUpdates(stream: MuxedStream): MuxedStream {
-  // Only streams that we open carry bulk data, so inbound windows stay small to bound memory.
+  // Untrusted peers send bulk data only on streams that we open, so inbound windows stay small to bound memory.
   if (stream.direction === 'inbound') freezeWindow(stream)
   const grant = stream.sendWindowUpdate.bind(stream)
   stream.sendWindowUpdate = () => {
     const isOpened = stream.state === SYN_SENT || stream.state === ESTABLISHED
-    if (!isOpened || 2 * stream.recvWindowCapacity < stream.recvWindow) grant()
+    const used = stream.recvWindow - stream.recvWindowCapacity
+    if (!isOpened || used > Math.min(stream.recvWindow / 2, MAX_UNGRANTED_BYTES)) grant()
   }
   return stream
 }
 
 function freezeWindow(stream: MuxedStream): void {
   stream.maxStreamWindowSize = stream.recvWindow
+}
+
+/** Gives a trusted peer the largest window with the next update. Yamux grows it only if its last ping was slow. */
+export function openWindow(stream: Stream): void {
+  const muxed = stream as unknown as MuxedStream
+  muxed.maxStreamWindowSize = muxed.recvWindow = WINDOW_BYTES
 }
 
 /** Caps the receive window. Credit already granted remains valid. */

@@ -8,6 +8,7 @@ import type { Protector } from './protector.ts'
 import { skipsNetworkKey } from './public-relays.ts'
 import { PeerFault } from '../peer-faults.ts'
 import { deferDrainUntilEmpty, writeWholePackets } from './send-queue.ts'
+import { decryptWholePackets } from './packets.ts'
 
 // libp2p reads length prefixes byte by byte, at 10 µs each, and accepts unlimited protocol proposals. Without these
 // checks, one attacker on a slow link could stall a node.
@@ -35,7 +36,7 @@ export function encryption(protector?: Protector): Pick<Libp2pOptions, 'connecti
         if (socket !== undefined) {
           resetOnHalfClose(connection, socket)
           deferDrainUntilEmpty(connection)
-          writeWholePackets(connection)
+          writeWholePackets(connection, socket)
         }
         // In a private network, only holders of the key can produce the preamble.
         const decrypt = skipsNetworkKey(connection) ? undefined : await protector?.(connection, options?.signal)
@@ -52,6 +53,7 @@ export function encryption(protector?: Protector): Pick<Libp2pOptions, 'connecti
             // Require early muxer negotiation; the multistream-select fallback is expensive.
             if (secured.streamMuxer === undefined) throw new PeerFault('MISBEHAVED', 'the peer offered no multiplexer')
             SECURED.set(connection, secured.remotePeer.toString())
+            decryptWholePackets(secured.connection)
             return secured
           }
         }

@@ -1,20 +1,29 @@
+import type { Socket } from 'node:net'
 import type { MessageStream } from '@libp2p/interface'
 import type { SendResult } from '@libp2p/utils'
-import { Uint8ArrayList } from 'uint8arraylist'
+import type { Uint8ArrayList } from 'uint8arraylist'
 import { toError } from '../stream-io.ts'
 
-/** The largest Noise packet, including its length prefix. */
-const PACKET_BYTES = 2 + 65_535
+/** Less is joined into one buffer, which is cheaper than a vectored write. */
+const MIN_VECTORED_BYTES = 16 * 1024
+/** What the socket has taken no longer counts towards the connection's write buffer limit. */
+const MAX_WRITE_BYTES = 4 * (2 + 65_535)
 
 /**
- * Writes each packet with one system call. libp2p writes the length, frame header, payload and tag separately, waking
- * the peer each time.
+ * Writes up to four packets with one system call. libp2p writes each length, frame header, payload and tag separately,
+ * waking the peer each time.
  */
-export function writeWholePackets(connection: MessageStream): void {
+export function writeWholePackets(connection: MessageStream, socket: Socket): void {
   // A libp2p internal missing from its public types.
   const sender = connection as MessageStream & { sendData: (data: Uint8ArrayList) => SendResult }
-  const send = sender.sendData.bind(sender)
-  sender.sendData = data => send(new Uint8ArrayList(data.subarray(0, Math.min(data.length, PACKET_BYTES))))
+  sender.sendData = data => {
+    if (data.length < MIN_VECTORED_BYTES) return { sentBytes: data.length, canSendMore: socket.write(data.subarray()) }
+    const sentBytes = Math.min(data.length, MAX_WRITE_BYTES)
+    socket.cork()
+    for (const piece of data.sublist(0, sentBytes)) socket.write(piece)
+    socket.uncork()
+    return { sentBytes, canSendMore: !socket.writableNeedDrain }
+  }
 }
 
 /**

@@ -8,6 +8,7 @@ import {
   fstatSync,
   lstatSync,
   openSync,
+  read,
   readdirSync,
   readFileSync,
   readSync,
@@ -56,6 +57,7 @@ const CLOCK_TICK_MS = { fine: 20, coarse: 2000 } as const
 /** By then the kernel has written a memory map's pages, and notices the next write to them. */
 const WRITEBACK_MS = 600_000
 const READ_FLAGS = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK
+const MAX_SYNC_READ_BYTES = 128 * 1024
 const [DT_UNKNOWN, DT_DIR, DT_REG, DT_LNK] = [0, 4, 8, 10]
 
 /**
@@ -163,7 +165,7 @@ export class FileServer {
       // A write to a page that is already dirty changes no time. After this, each write does.
       if (mayBeMapped) await promisify(fdatasync)(fd).catch(() => undefined)
       const bytes = Buffer.allocUnsafe(blockSize(block))
-      const count = readSync(fd, bytes, 0, bytes.length, index * BLOCK_BYTES)
+      const count = await readAt(fd, bytes, index * BLOCK_BYTES)
       this.#verify(fd, { path, stamp })
       return bytes.subarray(0, count)
     } finally {
@@ -286,6 +288,12 @@ export class FileServer {
     this.#fileSystemTypes.set(dev, type)
     return type
   }
+}
+
+/** For a small file, the thread pool costs more than the read. */
+async function readAt(fd: number, bytes: Buffer, position: number): Promise<number> {
+  if (bytes.length <= MAX_SYNC_READ_BYTES) return readSync(fd, bytes, 0, bytes.length, position)
+  return (await promisify(read)(fd, bytes, 0, bytes.length, position)).bytesRead
 }
 
 /** The rules compare names, so a path must have only one spelling. */
