@@ -14,7 +14,7 @@ export function limitHelperThreads(): void {
 }
 
 const MIN_GROWTH_PERCENT = 30
-/** Buffers count as growth until they are collected. With less room, a transfer causes full collections all the time. */
+/** Buffers count as growth until they are collected. With less room, a transfer causes many full collections. */
 const MIN_GROWTH_BYTES = 64 * 1024 ** 2
 
 /**
@@ -22,7 +22,7 @@ const MIN_GROWTH_BYTES = 64 * 1024 ** 2
  * this after startup, so that loading the ledger stays fast. `--optimize-for-size` would save another 40 MiB, but
  * costs a fifth of the throughput.
  */
-export function limitHeapGrowth(): void {
+export function tuneHeapGrowth(): void {
   const adjust = (): void => {
     const percent = Math.round((100 * MIN_GROWTH_BYTES) / getHeapStatistics().used_heap_size)
     setFlagsFromString(`--heap-growing-percent=${Math.max(MIN_GROWTH_PERCENT, percent)}`)

@@ -10,6 +10,7 @@ import { TERMINAL } from '../terminal.ts'
 import { requireUnchanged, saveFiles } from '../../sdk/results/result-directory.ts'
 import { subdirectory, saveLogs, saveInput, defaultChunkDir, saveJob } from '../../sdk/results/job-files.ts'
 import { rangesText } from '../../model/partial-result.ts'
+import { tuneHeapGrowth } from '../../util/v8-flags.ts'
 
 interface GetCommand extends CommandOptions {
   readonly out?: string
@@ -55,6 +56,7 @@ async function getPartial(client: Nightshift, name: string, command: GetCommand)
 
 async function getOutput(client: Nightshift, id: string, command: GetCommand): Promise<number> {
   const job = await client.jobs.get(id)
+  tuneHeapGrowth()
   const { out, outputs, logDir, files, receipt } = await saveJob(TERMINAL, client, job, command.out)
   printResult(
     command.output,

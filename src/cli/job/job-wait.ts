@@ -16,6 +16,7 @@ import { reuseLines } from '../../model/reuse.ts'
 import { quoted } from '../../util/shell-line.ts'
 import { describeCoverage } from '../../model/coverage.ts'
 import { KeepAwake } from '../../node/keep-awake.ts'
+import { tuneHeapGrowth } from '../../util/v8-flags.ts'
 
 export interface WaitCommand extends CommandOptions {
   readonly out?: string
@@ -118,6 +119,7 @@ async function deliver({ job, connect, command, leaving, isLocal }: AwaitedJob):
     return EXIT.done
   }
   const client = await connect()
+  tuneHeapGrowth()
   const files = await saveResult(TERMINAL, client, job.id, out, leaving.signal)
   if (command.isStep === true) return EXIT.done
   // Only a temporary cluster's receipt must be saved now; others can be fetched later.

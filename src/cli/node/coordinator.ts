@@ -6,7 +6,6 @@ import { crashHook } from '../../cluster/chaos/faults.ts'
 import { enterDelegatedScope } from '../../runtime/programs/systemd-scope.ts'
 import { continueDetachedJobs } from '../../commands/client/jobs/background.ts'
 import { claimMachineRoot, dataDirectory } from '../../util/paths.ts'
-import { limitHeapGrowth } from '../../util/v8-flags.ts'
 import { numberIn, repeatable, type Run, integerInRange } from '../options.ts'
 import { present } from '../../util/format.ts'
 import { joinLines } from '../machine-lines.ts'
@@ -116,7 +115,6 @@ async function runCoordinator(given: CoordinatorCommand): Promise<void> {
     isForCommands: command.commandsOnly,
     onTurn
   })
-  limitHeapGrowth()
   if (port !== undefined) await savePort(dataDir, port)
   const { peerId, addresses, apiUrl, remoteApiUrl, apiPortTaken } = node
   reportReady(

@@ -13,6 +13,7 @@ import { unisolatedMark } from '../../util/paths.ts'
 import { logLineText } from '../../util/terminal-text.ts'
 import { numberIn, repeatable, integerInRange, withOutput } from '../options.ts'
 import { type Format, printResult, say } from '../output.ts'
+import { tuneHeapGrowth } from '../../util/v8-flags.ts'
 
 /** Options shared by `coordinator` and `worker`. */
 export interface NodeCommand {
@@ -192,6 +193,7 @@ function bytesOf(gib: number | undefined): number | undefined {
 
 /** Reports readiness on stdout and to the parent process. A lasting node then continues the user's detached jobs. */
 export function reportReady({ output, exitWithParent }: NodeCommand, ready: object, lines: readonly string[]): void {
+  tuneHeapGrowth()
   const message = { event: 'ready', ...ready }
   printResult(output, message, ...lines)
   process.send?.(message)
