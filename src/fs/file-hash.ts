@@ -1,5 +1,7 @@
+import { appendFileSync } from 'node:fs'
 import { createHash } from 'node:crypto'
 import { type FileHandle, open } from 'node:fs/promises'
+import { hashStream } from '../util/stream-hash.ts'
 
 const HASH_BYTES = 1024 ** 2
 
@@ -28,8 +30,25 @@ export async function fileSha256(
 }
 
 /** The hex SHA-256 of a stream. */
-export async function sha256Of(source: AsyncIterable<Uint8Array>): Promise<string> {
-  const hash = createHash('sha256')
-  for await (const part of source) hash.update(part)
-  return hash.digest('hex')
+export async function sha256Of(source: AsyncIterable<Uint8Array>, signal?: AbortSignal): Promise<string> {
+  return await hashStream(async add => {
+    for await (const part of source) {
+      signal?.throwIfAborted()
+      await add(part)
+    }
+  })
+}
+
+/** Appends a stream to a file, and returns the hex SHA-256 of what was appended. */
+export async function appendHashing(
+  file: FileHandle,
+  source: AsyncIterable<Uint8Array> | Iterable<Uint8Array>
+): Promise<string> {
+  return await hashStream(async add => {
+    for await (const part of source) {
+      await add(part)
+      // Unlike `write`, it handles short writes, as on a full disk. The thread pool costs more than so small a write.
+      appendFileSync(file.fd, part)
+    }
+  })
 }

@@ -12,6 +12,7 @@ import { ignoreMissing } from '../util/fallible.ts'
 import type { ShortageOptions } from './database.ts'
 import { BLOB_KEY, SmallBlobs } from './small-blobs.ts'
 import { RootedDir } from '../fs/rooted-dir.ts'
+import { hashStream } from '../util/stream-hash.ts'
 
 /** Blobs up to this size are stored in the database, larger ones as files. */
 export const SMALL_BLOB_BYTES = 16 * 1024
@@ -152,30 +153,30 @@ class DirectoryBlobStore implements DirectoryStore {
   }
 
   async #putStream(data: AsyncIterable<Uint8Array>, options: PutOptions): Promise<BlobRef> {
-    const hash = createHash('sha256')
     const head = new ByteQueue()
     let size = 0
-    let file: IncomingBlob | undefined
+    let file = undefined as IncomingBlob | undefined
     try {
-      for await (const part of data) {
-        const bytes = detachSmallView(part)
-        options.signal?.throwIfAborted()
-        size += bytes.length
-        checkSize(size, options)
-        hash.update(bytes)
-        if (file === undefined) head.append(bytes)
-        else {
-          await this.#reserve.admit(bytes.length)
-          await file.write(bytes)
+      const sha256 = await hashStream(async add => {
+        for await (const part of data) {
+          const bytes = detachSmallView(part)
+          options.signal?.throwIfAborted()
+          size += bytes.length
+          checkSize(size, options)
+          await add(bytes)
+          if (file === undefined) head.append(bytes)
+          else {
+            await this.#reserve.admit(bytes.length)
+            await file.write(bytes)
+          }
+          if (file === undefined && size > SMALL_BLOB_BYTES) {
+            await this.#reserve.admit(size + RECORD_BYTES)
+            file = await this.#large.create()
+            await file.write(head.takeAll())
+          }
         }
-        if (file === undefined && size > SMALL_BLOB_BYTES) {
-          await this.#reserve.admit(size + RECORD_BYTES)
-          file = await this.#large.create()
-          await file.write(head.takeAll())
-        }
-      }
+      })
       if (file === undefined) return await this.#putBytes(head.takeAll(), options)
-      const sha256 = hash.digest('hex')
       checkHash(sha256, options)
       await options.lock?.(sha256)
       await file.commit(sha256)

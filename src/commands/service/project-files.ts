@@ -1,4 +1,4 @@
-import { createHash, randomUUID } from 'node:crypto'
+import { randomUUID } from 'node:crypto'
 import { createReadStream, readFileSync, statSync } from 'node:fs'
 import { access, constants, opendir, realpath, stat } from 'node:fs/promises'
 import { basename, join, resolve } from 'node:path'
@@ -15,6 +15,7 @@ import { osPath } from '../../util/os-string.ts'
 import type { PackEntry } from '../../protocol/tracker.ts'
 import { yieldIfBusy } from '../../util/yield.ts'
 import { isCredential } from './sharing/credentials.ts'
+import { hashStream } from '../../util/stream-hash.ts'
 
 const READ_BYTES = 256 * 1024
 const MAX_LINKED_DIRECTORIES = 16
@@ -177,20 +178,20 @@ export class ProjectFiles {
 
   /** The SHA-256 of these files' concatenation. Rejects if one is unreadable or no longer the version in its key. */
   async hashPack(files: readonly PackEntry[], signal: AbortSignal): Promise<string> {
-    const hash = createHash('sha256')
-    for (const { key, size } of files) {
-      for await (const bytes of this.read(key)) {
-        signal.throwIfAborted()
-        hash.update(bytes)
+    return await hashStream(async add => {
+      for (const { key, size } of files) {
+        for await (const bytes of this.read(key)) {
+          signal.throwIfAborted()
+          await add(bytes)
+        }
+        const path = this.#paths.get(key) ?? ''
+        const entry = entryAt(path)
+        // a shared value is immutable, and named after its key
+        if (entry?.kind !== 'file' || entry.size !== size || (entry.key !== key && basename(path) !== key))
+          throw new Error(`${path} has changed`)
+        await yieldIfBusy()
       }
-      const path = this.#paths.get(key) ?? ''
-      const entry = entryAt(path)
-      // a shared value is immutable, and named after its key
-      if (entry?.kind !== 'file' || entry.size !== size || (entry.key !== key && basename(path) !== key))
-        throw new Error(`${path} has changed`)
-      await yieldIfBusy()
-    }
-    return hash.digest('hex')
+    })
   }
 
   async *read(key: string): AsyncGenerator<Uint8Array> {

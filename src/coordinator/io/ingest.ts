@@ -1,4 +1,3 @@
-import { createHash } from 'node:crypto'
 import { crc32 } from 'node:zlib'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
@@ -9,6 +8,7 @@ import { LOOSE } from '../tables.ts'
 import type { StepContent } from './content/job-locks.ts'
 import { markUploadsUsed } from './content/user-content.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
+import { sha256Of } from '../../fs/file-hash.ts'
 
 /**
  * Copies the scanned chunks of a running job into the store. Each can be leased as soon as it is there.
@@ -96,13 +96,8 @@ export async function hashedSource(
   const files = [...source]
   for (const [index, file] of source.entries()) {
     if (!hasProvisionalKey(file)) continue
-    const hash = createHash('sha256')
     const ofFile = chunks.filter(({ origin }) => origin?.file === index)
-    for await (const bytes of rebuildFile(blobs, file, ofFile)) {
-      signal.throwIfAborted()
-      hash.update(bytes)
-    }
-    const sha256 = hash.digest('hex')
+    const sha256 = await sha256Of(rebuildFile(blobs, file, ofFile), signal)
     if (!(await content.has(sha256))) await blobs.alias(file.sha256, sha256)
     files[index] = { ...file, sha256 }
   }

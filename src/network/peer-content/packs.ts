@@ -1,4 +1,3 @@
-import { createHash } from 'node:crypto'
 import { appendFileSync, readFileSync, writeFileSync } from 'node:fs'
 import { NightshiftError } from '../../model/errors.ts'
 import { totalSize } from '../../model/files.ts'
@@ -7,6 +6,7 @@ import type { BlobRef, FileContent } from '../../model/services.ts'
 import { MIB } from '../../model/units.ts'
 import type { PackEntry } from '../../protocol/tracker.ts'
 import { yieldIfBusy } from '../../util/yield.ts'
+import { hashStream } from '../../util/stream-hash.ts'
 
 /** Creating a file takes about as long as transferring this much. */
 export const FILE_COST_BYTES = 8 * 1024
@@ -53,21 +53,21 @@ export async function writePack(
   files: readonly { readonly path: string; readonly size: number }[],
   expected: string | undefined
 ): Promise<BlobRef> {
-  const hash = createHash('sha256')
   let [index, offset] = [0, 0]
-  for await (let bytes of data instanceof Uint8Array ? [data] : data) {
-    hash.update(bytes)
-    for (let file = files[index]; file !== undefined && bytes.length > 0; file = files[index]) {
-      const part = bytes.subarray(0, file.size - offset)
-      if (offset === 0) writeFileSync(file.path, part)
-      else appendFileSync(file.path, part)
-      bytes = bytes.subarray(part.length)
-      offset = (offset + part.length) % file.size
-      if (offset === 0) index++
-      await yieldIfBusy()
+  const sha256 = await hashStream(async add => {
+    for await (let bytes of data instanceof Uint8Array ? [data] : data) {
+      await add(bytes)
+      for (let file = files[index]; file !== undefined && bytes.length > 0; file = files[index]) {
+        const part = bytes.subarray(0, file.size - offset)
+        if (offset === 0) writeFileSync(file.path, part)
+        else appendFileSync(file.path, part)
+        bytes = bytes.subarray(part.length)
+        offset = (offset + part.length) % file.size
+        if (offset === 0) index++
+        await yieldIfBusy()
+      }
     }
-  }
-  const sha256 = hash.digest('hex')
+  })
   if (sha256 !== expected)
     throw new NightshiftError('NS_E_BLOB_CORRUPT', `the files have SHA-256 ${sha256}, not the coordinator's`, {
       remedy: 'fetch them from another source'

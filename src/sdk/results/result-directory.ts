@@ -13,7 +13,7 @@ import type { FileRef, ResultFileRef } from '../../model/files.ts'
 import { foldPathSpelling, checkRelativePath, defuseGitPath } from '../../model/paths.ts'
 import { counted } from '../../model/labels.ts'
 import type { Frontend, TransferCounter } from '../frontend.ts'
-import { fileSha256 } from '../../fs/file-hash.ts'
+import { appendHashing, fileSha256 } from '../../fs/file-hash.ts'
 import { replacementMode, openNew } from '../../fs/replace-file.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 import {
@@ -283,10 +283,10 @@ async function downloadToTemp(
   // Another user may have swapped in a symlink since the check (TOCTOU).
   const flags = start > 0 ? constants.O_WRONLY | constants.O_APPEND | constants.O_NOFOLLOW : 'wx'
   const handle = await open(partial, flags, replacementMode(existing))
+  let sha256: string
   try {
-    // Unlike `write`, `appendFile` handles short writes, as on a full disk.
-    if (file.size > 0)
-      for await (const part of counter.count(await client.download(file, start, signal))) await handle.appendFile(part)
+    const parts = file.size === 0 ? [] : counter.count(await client.download(file, start, signal))
+    sha256 = await appendHashing(handle, parts)
   } catch (error) {
     // Only an interrupted download is worth resuming.
     if (error instanceof NightshiftError && error.code === 'NS_E_BLOB_CORRUPT') await removeFile(partial)
@@ -294,7 +294,7 @@ async function downloadToTemp(
   } finally {
     await handle.close()
   }
-  if ((await fileSha256(partial)) !== file.sha256) {
+  if ((start === 0 ? sha256 : await fileSha256(partial)) !== file.sha256) {
     await removeFile(partial)
     throw new NightshiftError('NS_E_BLOB_CORRUPT', `${file.path} does not match its hash`, {
       remedy: 'fetch it again with "nightshift job get"'
