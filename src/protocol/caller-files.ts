@@ -1,4 +1,4 @@
-import { createHash } from 'node:crypto'
+import { hash } from 'node:crypto'
 import type { BigIntStats, StatsFs } from 'node:fs'
 
 // How a worker reads the file system of the caller's machine. Paths are absolute, and have no symlink before their last
@@ -61,9 +61,10 @@ export type FileQuery = { [Op in keyof FileQueries]: QueryOf<Op> }[keyof FileQue
  *
  * - `WITHHELD`: the path exists, and stays on the caller's machine.
  * - `NO_TASK`: the worker holds no task of the job at the moment.
+ * - `NO_PREFETCH`: the file is a credential, which is sent only when a command reads it.
  */
 export function refusalCode(message: string): string | undefined {
-  return /^(E[A-Z]+|WITHHELD|NO_TASK)\b/.exec(message)?.[1]
+  return /^(E[A-Z]+|WITHHELD|NO_TASK|NO_PREFETCH)\b/.exec(message)?.[1]
 }
 
 /** Installers replace files, so during a job these are checked only through their directories. */
@@ -85,6 +86,10 @@ export function parseStamp(stamp: EntryStamp): Attributes {
   return { mode, size, nlink, ino, mtimeNs, ctimeNs }
 }
 
+export function stampSize(stamp: EntryStamp): number {
+  return Number(stamp.split(' ', 2)[1] ?? 0)
+}
+
 export interface FileBlock {
   readonly path: string
   readonly stamp: EntryStamp
@@ -94,7 +99,7 @@ export interface FileBlock {
 /** The key under which a block is fetched and cached. Like every key, it starts with a hash. */
 export function blockKey({ path, stamp, index }: FileBlock): string {
   const json = JSON.stringify([path, stamp, index])
-  return createHash('sha256').update(json).digest('hex').slice(0, 8) + json
+  return hash('sha256', json).slice(0, 8) + json
 }
 
 /** Undefined for another kind of key. */
@@ -105,5 +110,5 @@ export function parseBlockKey(key: string): FileBlock | undefined {
 }
 
 export function blockSize({ stamp, index }: FileBlock): number {
-  return Math.max(0, Math.min(BLOCK_BYTES, Number(parseStamp(stamp).size) - index * BLOCK_BYTES))
+  return Math.max(0, Math.min(BLOCK_BYTES, stampSize(stamp) - index * BLOCK_BYTES))
 }

@@ -88,6 +88,8 @@ export interface ViewOffer {
   /** by path: the content that commands find there instead of the caller's */
   readonly accountFiles?: Readonly<Record<string, string>>
   readonly directories: JobDirectories
+  /** it sends no credential for a prefetch; earlier releases cannot tell one from a read */
+  readonly knowsPrefetch?: boolean
 }
 
 export interface FileAnswer {
@@ -115,6 +117,8 @@ export interface Assignment {
   readonly epoch?: number
   /** likewise: the caller's machine has a worker, to which the command can move */
   readonly hasCaller?: boolean
+  /** likewise: the paths that the command names, which it may read */
+  readonly named?: readonly string[] | undefined
   /** with its first task: the keys of the program files that other machines have needed */
   readonly prefetch?: readonly string[] | undefined
   /** for another machine: the command's files */
@@ -279,7 +283,8 @@ export type WorkerJobMessage =
   /** answers `output-wanted` */
   | { readonly type: 'output-so-far'; readonly commands: readonly RunningOutput[] }
   | { readonly type: 'file-query'; readonly id: number; readonly query: FileQuery }
-  | { readonly type: 'fetch'; readonly keys: readonly string[] }
+  /** `isPrefetch`: no command has asked for them yet */
+  | { readonly type: 'fetch'; readonly keys: readonly string[]; readonly isPrefetch?: boolean }
   /** `busyMs` includes the transfer of its files */
   | { readonly type: 'result'; readonly result: CommandResult; readonly busyMs: number }
   | Extract<CommandEvent, { type: 'output' | 'notice' | 'partial' }>

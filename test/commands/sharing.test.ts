@@ -1,4 +1,13 @@
-import { chmodSync, mkdirSync, mkdtempSync, realpathSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import {
+  chmodSync,
+  mkdirSync,
+  mkdtempSync,
+  realpathSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
@@ -56,7 +65,14 @@ symlinkSync('../.ssh', join(cwd, 'directory-link'))
 symlinkSync('../.netrc', join(cwd, 'file-link'))
 
 /** A worker of a job, which asks what it likes. */
-function worker({ env = {}, files = [] as string[], hasTask = true, hasCaller = true, directory = cwd } = {}) {
+function worker({
+  env = {},
+  files = [] as string[],
+  hasTask = true,
+  hasCaller = true,
+  isPrefetch = false,
+  directory = cwd
+} = {}) {
   const announced: string[] = []
   const view = new SharedView(
     { name: 'test', cwd: directory, network: true, env: { HOME: home, ...env } },
@@ -80,7 +96,8 @@ function worker({ env = {}, files = [] as string[], hasTask = true, hasCaller = 
     const key = blockKey({ path, stamp: Array.isArray(entry) ? (entry as unknown as FileEntry)[0] : guess, index })
     meanwhile?.(path)
     try {
-      for await (const bytes of view.sourceFor(machine, new ProjectFiles(cwd, [])).read(key)) return String(bytes)
+      for await (const bytes of view.sourceFor(machine, new ProjectFiles(cwd, []), isPrefetch).read(key))
+        return String(bytes)
       return undefined
     } catch (error) {
       return refusalCode((error as Error).message)
@@ -152,6 +169,26 @@ it('shares and announces the credentials that a command names, if it cannot move
   for (const name of [...credentials, 'project/data']) expect(await read(name)).toBe(CONTENT[name] ?? 'text')
   for (const name of ['project/.env.local', '.ssh/config', 'state/key']) expect(await read(name)).toBe('WITHHELD')
   expect(announced).toEqual(credentials)
+})
+
+it('sends no credential for a prefetch', async () => {
+  const { read, announced } = worker({ files: ['.env', 'deploy.pem', 'data'], hasCaller: false, isPrefetch: true })
+  const answers = ['.env', 'deploy.pem', '.env.local', 'data'].map(async name => await read(`project/${name}`))
+  expect(await Promise.all(answers)).toEqual(['NO_PREFETCH', 'NO_PREFETCH', 'WITHHELD', 'text'])
+  expect(announced).toEqual([])
+})
+
+it('withholds a file that it has shared once its directory is closed, or replaced by a symlink', async () => {
+  const { read } = worker()
+  const dir = join(home, 'changing')
+  mkdirSync(dir, { mode: 0o755 })
+  writeFileSync(join(dir, 'config'), 'text')
+  expect(await read('changing/config')).toBe('text')
+  chmodSync(dir, 0o700)
+  expect(await read('changing/config')).toBe('WITHHELD')
+  renameSync(dir, `${dir}-moved`)
+  symlinkSync('.ssh', dir)
+  expect(await read('changing/config')).toBe('ESTALE')
 })
 
 it('narrows sharing to the project, named paths and the system', async () => {

@@ -147,7 +147,7 @@ export class JobScratch {
       if (error !== undefined) throw new Error(error)
       if (!this.#brokenBlobs.has(name)) appendFileSync(this.blobPath(name), payload)
     } catch (cause) {
-      this.#brokenBlobs.set(name, errorMessage(cause))
+      this.#brokenBlobs.set(name, error ?? `the coordinator could not store it: ${errorMessage(cause)}`)
     }
   }
 

@@ -34,8 +34,8 @@ export class JobMember {
   #awaitedEcho: string | undefined
   #isClosed = false
   #probeFile: string | undefined
-  /** files go out one after the other */
-  #uploads = Promise.resolve()
+  /** files go out one after the other, but a read does not wait for all prefetches */
+  readonly #uploads = { read: Promise.resolve(), prefetch: Promise.resolve() }
   readonly #blocks: BlockSender
   readonly #slicer = new TimeSlicer()
   #output: PromiseWithResolvers<readonly RunningOutput[]> | undefined
@@ -77,8 +77,9 @@ export class JobMember {
     this.#probeFile = undefined
   }
 
-  upload(keys: readonly string[], files: FileSource): void {
-    this.#uploads = this.#uploads.then(async () => {
+  upload(keys: readonly string[], files: FileSource, isPrefetch: boolean): void {
+    const queue = isPrefetch ? 'prefetch' : 'read'
+    this.#uploads[queue] = this.#uploads[queue].then(async () => {
       for (const key of keys) {
         if (this.#isClosed) return
         if (parseBlockKey(key) === undefined) await sendBlob(this.to, key, files.read(key), () => this.#isClosed)

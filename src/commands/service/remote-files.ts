@@ -98,16 +98,19 @@ export class RemoteFiles {
     this.#view.close()
   }
 
+  /** For the tracker, which cannot tell a prefetch from a read. */
   sourceFor(machine: JobMachine): FileSource {
-    return this.#view.sourceFor(machine, this.#files)
+    return this.#view.sourceFor(machine, this.#files, true)
   }
 
   /** May return a notice. */
   handle(member: JobMember, message: FileMessage, payload: Uint8Array): string | undefined {
     if (message.type === 'checkpoint') return this.#takeCheckpoint(member, message)
     if (message.type === 'blob') this.#directory.writeBlob(message, payload)
-    else if (message.type === 'fetch') member.upload(message.keys, this.sourceFor(member.machine))
-    else
+    else if (message.type === 'fetch') {
+      const { keys, isPrefetch = false } = message
+      member.upload(keys, this.#view.sourceFor(member.machine, this.#files, isPrefetch), isPrefetch)
+    } else
       void this.#view.answer(member.machine, message.id, message.query).then(answer => {
         if (!member.isClosed) member.to.send(answer)
       })
@@ -196,8 +199,9 @@ export class RemoteFiles {
       if (message.assignment.command.rerun !== undefined || message.assignment.seesCommits === true) this.#view.epoch++
       const assignment = this.persistent?.describe(message.assignment) ?? this.#files.attach(message.assignment)
       const hasCaller = this.#hooks.hasCaller()
+      const named = message.assignment.command.files
       const forView = { entries: [], epoch: this.#view.epoch, hasCaller, prefetch: this.#view.prefetchFor(machine) }
-      to.send({ type: 'run', assignment: { ...this.#withCheckpoint(assignment), ...forView } })
+      to.send({ type: 'run', assignment: { ...this.#withCheckpoint(assignment), ...forView, named } })
     } else if (this.persistent !== undefined && !member.hasView) {
       const prepared = this.persistent.forRemote(
         message.type === 'run' ? { type: 'run', assignment: this.#withCheckpoint(message.assignment) } : message

@@ -21,6 +21,7 @@ const MAX_FAILED_TRANSFERS = 3
 
 /** Reads the caller's files for one job, across its connections. */
 export class CallerLink implements CallerSource {
+  knowsPrefetch = false
   readonly #link: JobLink
   readonly #downloads: Downloads
   readonly #cache: FileCache
@@ -46,28 +47,33 @@ export class CallerLink implements CallerSource {
   }
 
   async withBlock<T>(block: FileBlock, use: (file: string) => T): Promise<T> {
+    const cached = this.#cache.touch(blockKey(block))
+    if (cached !== undefined) return use(cached.path)
     const read = async (): Promise<T> => {
       const lease = this.#lease([block])
       try {
         const { paths, errors } = await lease.files
         const [file] = paths.values()
-        if (file === undefined) throw new Error(errors[0])
-        return use(file)
+        if (file !== undefined) return use(file)
+        // It has joined a prefetch of the same block.
+        if (refusalCode(errors[0] ?? '') === 'NO_PREFETCH') return await read()
+        throw new Error(errors[0])
       } finally {
         lease.release()
       }
     }
-    return await (this.isCached(block) ? read() : this.#patiently(read))
+    return await this.#patiently(read)
   }
 
   isCached(block: FileBlock): boolean {
     return this.#cache.find(blockKey(block)) !== undefined
   }
 
-  prefetch(blocks: readonly FileBlock[]): void {
-    if (!this.#link.isAttached) return
-    const lease = this.#lease(blocks)
-    void lease.files.then(lease.release)
+  async prefetch(blocks: readonly FileBlock[]): Promise<void> {
+    if (!this.#link.isAttached || blocks.length === 0) return
+    const lease = this.#lease(blocks, true)
+    await lease.files
+    lease.release()
   }
 
   receive({ id, value, error }: FileAnswer): void {
@@ -83,8 +89,11 @@ export class CallerLink implements CallerSource {
     for (const id of this.#unanswered.keys()) this.receive({ type: 'file-answer', id, error: 'disconnected' })
   }
 
-  #lease(blocks: readonly FileBlock[]): FileLease {
-    return this.#downloads.lease(blocks.map(block => ({ key: blockKey(block), size: blockSize(block) })))
+  #lease(blocks: readonly FileBlock[], isPrefetch = false): FileLease {
+    return this.#downloads.lease(
+      blocks.map(block => ({ key: blockKey(block), size: blockSize(block) })),
+      isPrefetch
+    )
   }
 
   async #patiently<T>(request: () => Promise<T>): Promise<T> {

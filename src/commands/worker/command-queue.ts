@@ -75,7 +75,7 @@ export class CommandQueue {
         context.layout.caller?.root.expect(message.assignment.epoch ?? 1)
         context.tracesReads ||=
           message.assignment.tracesReads === true || message.assignment.command.rerun !== undefined
-        this.#waiting.push(new QueuedCommand(message.assignment, this.#downloads))
+        this.#waiting.push(new QueuedCommand(message.assignment, this.#downloads, context.layout))
         if (this.#stopping.signal.aborted) this.#returnTasks(task => task.startedAt === undefined)
         break
       case 'timeout':

@@ -29,6 +29,8 @@ export interface PackSource {
   readonly fetch: (wanted: WantedContent, signal: AbortSignal) => Promise<void>
 }
 
+type RequestFiles = (keys: readonly string[], isPrefetch: boolean) => void
+
 interface Download extends PackEntry {
   readonly file: CachedFile
   error?: string
@@ -38,20 +40,20 @@ interface Download extends PackEntry {
 /** Fetches the files of one job into the cache. */
 export class Downloads {
   readonly #cache: FileCache
-  readonly #request: (keys: readonly string[]) => void
+  readonly #request: RequestFiles
   readonly #packs: PackSource
   readonly #pending = new Map<string, Download>()
   readonly #inFlight = new Limiter(MAX_PACKS_IN_FLIGHT)
   #closing = new AbortController()
 
-  constructor(cache: FileCache, request: (keys: readonly string[]) => void, packs: PackSource) {
+  constructor(cache: FileCache, request: RequestFiles, packs: PackSource) {
     this.#cache = cache
     this.#request = request
     this.#packs = packs
     expectManyListeners(this.#closing.signal)
   }
 
-  lease(wanted: readonly WantedFile[]): FileLease {
+  lease(wanted: readonly WantedFile[], isPrefetch = false): FileLease {
     const missing: Download[] = []
     const files = wanted.map(({ key, size = 0 }) => {
       const known = this.#cache.find(key) ?? this.#pending.get(key)?.file
@@ -65,7 +67,7 @@ export class Downloads {
       return file
     })
     this.#cache.evict()
-    if (missing.length > 0) this.#fetch(missing)
+    if (missing.length > 0) this.#fetch(missing, isPrefetch)
     return {
       files: Promise.all(files.map(async ({ arrival }) => await arrival.promise)).then(errors => ({
         paths: new Map(files.filter((_, i) => errors[i] === undefined).map(({ key, path }) => [key, path])),
@@ -102,18 +104,19 @@ export class Downloads {
     for (const download of this.#pending.values()) this.#finish(download, 'the job has ended')
   }
 
-  #fetch(missing: readonly Download[]): void {
+  #fetch(missing: readonly Download[], isPrefetch: boolean): void {
     const { signal } = this.#closing
     const packs = groupIntoPacks(missing)
     const packed = new Set(packs.flat())
-    if (packed.size < missing.length) this.#request(missing.filter(it => !packed.has(it)).map(({ key }) => key))
+    const loose = missing.filter(it => !packed.has(it)).map(({ key }) => key)
+    if (loose.length > 0) this.#request(loose, isPrefetch)
     for (const pack of packs)
       this.#inFlight
-        .run(undefined, async () => await this.#fetchPack(pack, signal))
+        .run(isPrefetch ? 'prefetch' : 'read', async () => await this.#fetchPack(pack, isPrefetch, signal))
         .catch((error: unknown) => pack.forEach(download => this.#finish(download, errorMessage(error))))
   }
 
-  async #fetchPack(pack: readonly Download[], signal: AbortSignal): Promise<void> {
+  async #fetchPack(pack: readonly Download[], isPrefetch: boolean, signal: AbortSignal): Promise<void> {
     signal.throwIfAborted()
     const files = pack.map(({ key, size }) => ({ key, size }))
     const put: WantedContent['into']['put'] = async (data, options) => {
@@ -137,7 +140,10 @@ export class Downloads {
       into: { has: () => Promise.resolve(false), put },
       fromCoordinator: async onBytes => {
         for (const download of pack) download.onBytes = onBytes
-        this.#request(files.map(({ key }) => key))
+        this.#request(
+          files.map(({ key }) => key),
+          isPrefetch
+        )
         await Promise.all(pack.map(async ({ file }) => await file.arrival.promise))
       },
       // a closure would keep the whole job in memory

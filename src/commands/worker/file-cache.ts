@@ -36,6 +36,13 @@ export class FileCache {
     return this.#complete.get(key)
   }
 
+  /** Like `find`, and counts as a use. */
+  touch(key: string): CachedFile | undefined {
+    const file = this.find(key)
+    if (file !== undefined && this.#unused.delete(file)) this.#unused.add(file)
+    return file
+  }
+
   /** Creates an empty entry, referenced by its download. */
   create(key: string): CachedFile {
     if (this.#created === 0) mkdirSync(this.#dir, { recursive: true })

@@ -1,3 +1,4 @@
+import { resolve } from 'node:path'
 import type { RunningOutput } from '../../model/command.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { LogStream } from '../../model/task.ts'
@@ -5,6 +6,7 @@ import type { Assignment, RunProgress } from '../../protocol/commands.ts'
 import type { Checkpointer } from '../runtime/checkpoints/checkpointer.ts'
 import type { Downloads, FileLease, WantedFile } from './downloads.ts'
 import type { RunPermits } from './run-permits.ts'
+import type { ViewLayout } from '../runtime/view.ts'
 
 interface Tail {
   offset: number
@@ -35,15 +37,18 @@ export class QueuedCommand {
   /** part of its output may not have arrived, so the rest is sent only with the result */
   hasOutputGap = false
   isFinished = false
+  readonly #releaseInputs: (() => void) | undefined
   #begunAt = 0
   #tails: Partial<Record<LogStream, Tail>> = {}
 
-  constructor(assignment: Assignment, downloads: Downloads) {
-    const { entries, checkpointKey, attempt } = assignment
+  constructor(assignment: Assignment, downloads: Downloads, { caller, cwd }: ViewLayout) {
+    const { named, entries, checkpointKey, attempt } = assignment
     this.assignment = assignment
     this.attempt = attempt
     this.files = entries === undefined ? undefined : downloads.lease(wantedFiles(assignment))
     this.checkpointFile = checkpointKey === undefined ? undefined : downloads.lease([{ key: checkpointKey }])
+    const inputs = caller?.root.content.prefetcher?.inputs
+    this.#releaseInputs = inputs?.expect(named?.map(path => resolve(cwd, path)) ?? [])
   }
 
   get seq(): number {
@@ -86,6 +91,7 @@ export class QueuedCommand {
 
   releaseFiles(): void {
     this.files?.release()
+    this.#releaseInputs?.()
     this.checkpointFile?.release()
   }
 }

@@ -78,7 +78,11 @@ export class WorkerJob {
     this.#held = held
     this.#spec = host.state.config.ephemeral === undefined ? spec : withAllocatedGpus(spec)
     this.#origin = origin
-    this.#downloads = new Downloads(host.cache, keys => this.#to.send({ type: 'fetch', keys }), packs)
+    this.#downloads = new Downloads(
+      host.cache,
+      (keys, isPrefetch) => this.#to.send({ type: 'fetch', keys, isPrefetch }),
+      packs
+    )
     this.#callerLink = new CallerLink(this.#to, this.#downloads, host.cache, this.#closed.signal)
     if (this.#isCallersMachine()) this.#preparing = this.#prepare({ isLocal: true })
     else if (view === undefined) to.send({ type: 'remote' })
@@ -108,7 +112,7 @@ export class WorkerJob {
   handle(message: Exclude<CoordinatorJobMessage, { type: 'open' | 'close' }>, payload: Uint8Array): void {
     this.#isConfirmed ||= message.type === 'grant'
     if (message.type === 'run' && message.assignment.prefetch !== undefined)
-      this.#callerLink.prefetch(message.assignment.prefetch.flatMap(key => parseBlockKey(key) ?? []))
+      void this.#callerLink.prefetch(message.assignment.prefetch.flatMap(key => parseBlockKey(key) ?? []))
     if (message.type === 'blob') this.#downloads.receive(message, payload)
     else if (message.type === 'file-answer') this.#callerLink.receive(message)
     else if (message.type === 'snapshot') this.#preparing = this.#prepare(message)
@@ -175,6 +179,7 @@ export class WorkerJob {
       return this.#to.send({ type: 'remote', whyNoView: errorMessage(error) })
     }
     const { root } = this.#rootLease
+    this.#callerLink.knowsPrefetch = offer.knowsPrefetch === true
     root.use(this.#callerLink)
     const giveUp = (why: string): never => this.#giveUpView(why)
     await this.#prepare({ view: { offer, caller: { root, uid: offer.uid, gid: offer.gid, giveUp } } })

@@ -12,7 +12,7 @@ import type { CallerContent } from './content.ts'
 import { type Obstacle, obstacleOf } from './slot-watch.ts'
 import type { CallerNode, CallerTree } from './tree.ts'
 
-const { EACCES, EINTR, EIO, ENOSYS, ENOTTY, EROFS, ESTALE } = constants.errno
+const { EACCES, EINTR, EIO, ENOSYS, EROFS, ESTALE } = constants.errno
 const DT_DIR = 4
 const O_ACCMODE = 3
 const KILL_CHECK_MS = 100
@@ -103,9 +103,6 @@ export class CallerFileSystem {
         return fuse.statfsReply(isLauncher(request.pid) ? undefined : await this.#parts.tree.space(node))
       case OPCODE.access:
         return (body.readUInt32LE() & ~node.rights) === 0 ? NO_BODY : EACCES
-      case OPCODE.ioctl:
-        // With ENOSYS, early 5.15 kernels fail to copy a file up.
-        return ENOTTY
       default:
         return WRITES.has(opcode) ? this.#write(request, node) : ENOSYS
     }

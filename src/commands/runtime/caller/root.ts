@@ -6,6 +6,7 @@ import { OwnPrograms } from './own-programs.ts'
 import { type SlotWatch, watchesOf } from './slot-watch.ts'
 import type { CallerSource } from './source.ts'
 import { type CallerNode, CallerTree, type RefreshScope, TreeChanges } from './tree.ts'
+import { Prefetcher } from './prefetch/prefetcher.ts'
 
 /** A running command sees the caller's changes after a tenth of its running time, within these bounds. */
 const POLL_MS = { min: 2000, max: 30_000 } as const
@@ -58,7 +59,7 @@ export class CallerRoot {
       return this.#source
     }
     this.tree = new CallerTree(source, own)
-    this.content = new CallerContent(source, this.tree)
+    this.content = new CallerContent(source)
     this.#fileSystem = new CallerFileSystem(path, {
       tree: this.tree,
       content: this.content,
@@ -78,6 +79,7 @@ export class CallerRoot {
   /** Call for each job and each new connection, whose epochs start afresh. */
   use(source: CallerSource | undefined): void {
     this.#source = source
+    this.content.prefetcher = source && new Prefetcher(source, this.tree)
     this.#epoch = -1
     this.#wantedEpoch = 0
   }

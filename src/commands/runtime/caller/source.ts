@@ -9,5 +9,8 @@ export interface CallerSource {
   /** passes the block's file in the worker's cache to `use` */
   readonly withBlock: <T>(block: FileBlock, use: (file: string) => T) => Promise<T>
   readonly isCached: (block: FileBlock) => boolean
-  readonly prefetch: (blocks: readonly FileBlock[]) => void
+  /** resolves when each block has arrived or failed */
+  readonly prefetch: (blocks: readonly FileBlock[]) => Promise<void>
+  /** see `ViewOffer` */
+  readonly knowsPrefetch: boolean
 }

@@ -8,11 +8,13 @@ import {
   type FileSystemSpace,
   formatStamp,
   isInstalledPath,
-  parseStamp
+  parseStamp,
+  stampSize
 } from '../../../protocol/caller-files.ts'
 import { invalidation } from '../fuse/messages.ts'
 import { lineage } from '../../shared/tree.ts'
 import type { CallerSource } from './source.ts'
+import { Lookahead } from './prefetch/lookahead.ts'
 
 /** Files that were looked up one by one are checked one by one, so a refresh forgets those beyond this number. */
 const MAX_SINGLE_CHECKS = 2000
@@ -29,6 +31,8 @@ export class CallerNode {
   children: Map<string, CallerNode | null> | undefined
   /** undefined until it is needed; null if the caller's machine only answers for single names */
   listing: KnownListing | null | undefined
+  /** without a listing: its names when it was last read, which only serve to guess what is read next */
+  names: DirectoryListing['names'] | undefined
   /** how many times the kernel has been given it */
   references = 0
   /** a command may know its content */
@@ -45,6 +49,10 @@ export class CallerNode {
 
   get attributes(): Attributes & { readonly blocks: number | undefined } {
     return { ...parseStamp(this.entry[0]), blocks: this.entry[2] }
+  }
+
+  get size(): number {
+    return stampSize(this.entry[0])
   }
 
   /** The bits of `access` that the caller has. */
@@ -80,6 +88,7 @@ export class TreeChanges {
 /** The part of the caller's file system that this machine has seen. It changes only in `refresh`. */
 export class CallerTree {
   readonly root: CallerNode
+  readonly lookahead: Lookahead
   readonly #source: () => CallerSource
   /** paths that are this machine's own: a file that stands in, or null for a directory that exists only here */
   readonly #own = new Map<string, string | null>()
@@ -90,6 +99,7 @@ export class CallerTree {
 
   constructor(source: () => CallerSource, own: ReadonlyMap<string, string | null>) {
     this.#source = source
+    this.lookahead = new Lookahead(source)
     for (const [path, file] of own) this.#own.set(path, file)
     this.root = this.#create('/', [formatStamp({ ...EMPTY_DIRECTORY, ino: 1n }, '')])
   }
@@ -133,7 +143,17 @@ export class CallerTree {
   async names(directory: CallerNode): Promise<DirectoryListing['names']> {
     if (this.#own.has(directory.path)) return []
     await this.#track(this.#list(directory))
-    return directory.listing?.names ?? (await this.#source().ask({ op: 'names', path: directory.path }))
+    if (directory.listing?.names !== undefined) return directory.listing.names
+    const keep = this.lookahead.keeper()
+    const names = await this.#source().ask({ op: 'names', path: directory.path })
+    for (const [name, , entry] of names) keep(join(directory.path, name), entry)
+    directory.names = names.map(([name, type]) => [name, type])
+    return names
+  }
+
+  /** Looks paths up in one request, without adding them to the tree. Leaves out those that are absent or refused. */
+  async peek(paths: readonly string[]): Promise<ReadonlyMap<string, FileEntry>> {
+    return await this.lookahead.entries(paths, path => this.known(dirname(path))?.listing?.entries.get(basename(path)))
   }
 
   async space({ path }: CallerNode): Promise<FileSystemSpace | undefined> {
@@ -145,6 +165,9 @@ export class CallerTree {
    * @param changes has to be passed on to the kernel even if this rejects
    */
   async refresh(scope: RefreshScope, changes: TreeChanges): Promise<void> {
+    this.lookahead.expireEntries()
+    // Only installed packages are listed ahead. A running command does not wait for changes there.
+    if (scope.skipped === undefined) this.lookahead.expireListings()
     // their answers may be older than this call
     await Promise.allSettled(this.#lookups)
     const check = this.#planCheck(scope, changes)
@@ -182,13 +205,15 @@ export class CallerTree {
     await this.#list(directory)
     const entries = directory.listing?.entries
     if (entries?.has(name) === false && directory.listing?.isPartial !== true) return undefined
-    return entries?.get(name) ?? (await this.#source().ask({ op: 'lookup', path })) ?? undefined
+    const known = entries?.get(name) ?? (await this.lookahead.takeEntry(path))
+    return known ?? (await this.#source().ask({ op: 'lookup', path })) ?? undefined
   }
 
   async #list(directory: CallerNode): Promise<void> {
     if (directory.listing !== undefined) return
     const fetch = async (): Promise<void> => {
-      const listing = await this.#source().ask({ op: 'list', path: directory.path })
+      const { path } = directory
+      const listing = (await this.lookahead.takeListing(path)) ?? (await this.#source().ask({ op: 'list', path }))
       directory.listing = listing && indexed(listing)
       // Python is about to ask for it
       if (directory.listing?.entries.has('__pycache__') === true)

@@ -33,7 +33,6 @@ export const OPCODE = {
   access: 34,
   create: 35,
   interrupt: 36,
-  ioctl: 39,
   batchForget: 42,
   rename2: 45
 } as const
@@ -109,7 +108,7 @@ export function entryReply(
   found?: { readonly id: number; readonly attributes: NodeAttributes },
   isNameCached = true
 ): Buffer {
-  const reply = Buffer.alloc(40 + ATTRIBUTE_BYTES)
+  const reply = Buffer.allocUnsafe(40 + ATTRIBUTE_BYTES).fill(0)
   reply.writeBigUInt64LE(BigInt(found?.id ?? 0))
   reply.writeBigUInt64LE(isNameCached ? VALID_S : 0n, 16)
   reply.writeBigUInt64LE(VALID_S, 24)

@@ -4,7 +4,7 @@ use strict;
 use warnings;
 
 my ($MOUNT, $target, $flags) = @ARGV;
-my ($O_RDWR_NONBLOCK, $ENODEV, $EINTR) = (2 | 0x800, 19, 4);
+my ($O_RDWR_NONBLOCK, $ENODEV, $EINTR, $ENOTTY, $FUSE_IOCTL) = (2 | 0x800, 19, 4, 25, 39);
 $0 = 'nightshift-files';
 
 # The worker's database leaves its descriptors open across exec.
@@ -52,6 +52,13 @@ while (1) {
   next if !vec $ready, fileno $fuse, 1;
   my $size = sysread $fuse, $request, 1 << 17;
   exit if !defined $size && $! == $ENODEV;
+  next if !$size;
+  # Python asks of each file whether it is a terminal. With ENOSYS, early 5.15 kernels fail to copy a file up.
+  my ($opcode, $unique) = unpack 'x4 L a8', $request;
+  if ($opcode == $FUSE_IOCTL) {
+    syswrite $fuse, pack 'L l a8', 16, -$ENOTTY, $unique;
+    next;
+  }
   my $sent = 0;
-  $sent += syswrite(STDOUT, $request, $size - $sent, $sent) // exit while $sent < ($size // 0);
+  $sent += syswrite(STDOUT, $request, $size - $sent, $sent) // exit while $sent < $size;
 }

@@ -35,7 +35,7 @@ import {
 } from '../../../protocol/caller-files.ts'
 import type { JobDirectories } from '../../../protocol/commands.ts'
 import { isMachineService } from '../../runtime/observer/addresses.ts'
-import { readTarget } from '../../shared/tree.ts'
+import { lineage, readTarget } from '../../shared/tree.ts'
 import { yieldIfBusy } from '../../../util/yield.ts'
 import { orUndefined } from '../../../util/fallible.ts'
 import { decodeOsString, osPath } from '../../../util/os-string.ts'
@@ -43,6 +43,7 @@ import { rightsOn } from './caller-account.ts'
 import { hasCredentialContent, isKeptSecret, MAX_CREDENTIAL_BYTES } from './credentials.ts'
 import { MAX_OLD_VERSIONS, OldVersions } from './old-versions.ts'
 import { SharingRules, type Standing } from './sharing-rules.ts'
+import { hashStream } from '../../../util/stream-hash.ts'
 
 /** A larger directory is not listed for the sake of one lookup. Those of installed programs are rarely compared. */
 const MAX_LISTED = { installed: 5000, other: 1000, read: 20_000 } as const
@@ -73,7 +74,7 @@ export class FileServer {
   readonly #projectDevice: bigint
   /** left out of listings, because a dead network mount would block this process */
   readonly #mountPoints = new Set(mountPoints())
-  readonly #fileSystemTypes = new Map<bigint, number>()
+  readonly #fileSystemTypes = new Map<number, number>()
   readonly #onCredential: (path: string) => void
 
   /** @param onCredential called when it serves a credential that a command requires */
@@ -111,20 +112,20 @@ export class FileServer {
     return withoutMark(orUndefined(() => this.#lookup(path))?.[0] ?? '') === withoutMark(stamp)
   }
 
-  async read(block: FileBlock): Promise<Buffer> {
+  async read(block: FileBlock, isPrefetch = false): Promise<Buffer> {
     const { path, stamp, index } = block
     // from another offset, a key would not be recognized
     if (!Number.isSafeInteger(index) || index < 0) throw withheld(path)
     const old = this.oldVersions.get(path, stamp)
     const { isBasefile, isCredential, isRequired, isNamed } = old?.standing ?? this.#shared(path)
-    const start = index * BLOCK_BYTES
-    const bytes = old?.content.subarray(start, start + BLOCK_BYTES) ?? (await this.#readCurrent(block))
+    const bytes = this.#readOld(block) ?? (await this.#readCurrent(block))
     const { size, mode } = parseStamp(stamp)
     const isExamined = !isInstalledPath(path) && size <= MAX_CREDENTIAL_BYTES
     const isSecret = (): boolean =>
       hasCredentialContent(path, bytes) || (!isNamed && isKeptSecret(path, Number(mode), this.#cwd))
     if (!isBasefile && (isCredential || (isExamined && isSecret()))) {
       if (!isRequired) throw withheld(path)
+      if (isPrefetch) throw new Error(`NO_PREFETCH: ${path}`)
       this.#onCredential(path)
     }
     return bytes
@@ -156,6 +157,10 @@ export class FileServer {
     }
   }
 
+  #readOld({ path, stamp, index }: FileBlock): Buffer | undefined {
+    return this.oldVersions.get(path, stamp)?.content.subarray(index * BLOCK_BYTES, (index + 1) * BLOCK_BYTES)
+  }
+
   async #readCurrent(block: FileBlock): Promise<Buffer> {
     const { path, stamp, index } = block
     const fd = openSync(osPath(path), READ_FLAGS)
@@ -166,6 +171,9 @@ export class FileServer {
       if (mayBeMapped) await promisify(fdatasync)(fd).catch(() => undefined)
       const bytes = Buffer.allocUnsafe(blockSize(block))
       const count = await readAt(fd, bytes, index * BLOCK_BYTES)
+      // The job may have changed the file meanwhile.
+      const old = this.#readOld(block)
+      if (old !== undefined) return old
       this.#verify(fd, { path, stamp })
       return bytes.subarray(0, count)
     } finally {
@@ -180,12 +188,12 @@ export class FileServer {
   }
 
   async #hash(path: string, stamp: EntryStamp): Promise<string> {
-    const hash = createHash('sha256')
-    for (let index = 0; blockSize({ path, stamp, index }) > 0; index++) {
-      hash.update(await this.read({ path, stamp, index }))
-      await yieldIfBusy()
-    }
-    return hash.digest('hex')
+    return await hashStream(async add => {
+      for (let index = 0; blockSize({ path, stamp, index }) > 0; index++) {
+        await add(await this.read({ path, stamp, index }))
+        await yieldIfBusy()
+      }
+    })
   }
 
   #lookup(path: string): FileEntry | null {
@@ -257,12 +265,18 @@ export class FileServer {
 
   #standing(path: string, isDirectory: boolean): Standing {
     if (path === '/') return this.rules.root
-    if (!isCanonical(path) || isOfTheMachine(path)) throw withheld(path)
-    const parent = this.#standing(dirname(path), true)
-    const stats = lstatSync(osPath(path), { bigint: true })
-    if (isDirectory ? !stats.isDirectory() : stats.isSymbolicLink()) throw new Error(`ESTALE: ${path} has changed`)
-    if (KERNEL_FILE_SYSTEMS.has(this.#fileSystemType(path, stats)) && parent.path !== '/') throw withheld(path)
-    return this.rules.standingOf(parent, basename(path), Number(stats.mode))
+    if (!isCanonical(path)) throw withheld(path)
+    let standing = this.rules.root
+    for (const step of lineage(path)) {
+      if (isOfTheMachine(step)) throw withheld(path)
+      const { mode, dev } = lstatSync(osPath(step))
+      const type = mode & constants.S_IFMT
+      if (isDirectory || step !== path ? type !== constants.S_IFDIR : type === constants.S_IFLNK)
+        throw new Error(`ESTALE: ${step} has changed`)
+      if (KERNEL_FILE_SYSTEMS.has(this.#fileSystemType(step, dev)) && standing.path !== '/') throw withheld(step)
+      standing = this.rules.standingOf(standing, basename(step), mode)
+    }
+    return standing
   }
 
   #entry({ path, isWithheld }: Standing, stats: BigIntStats): FileEntry {
@@ -279,11 +293,11 @@ export class FileServer {
   }
 
   #canChangeUnnoticed(path: string, stats: BigIntStats): boolean {
-    if (this.#hasMemoryMaps && stats.isFile() && this.#fileSystemType(path, stats) === TMPFS) return true
+    if (this.#hasMemoryMaps && stats.isFile() && this.#fileSystemType(path, Number(stats.dev)) === TMPFS) return true
     return Math.abs(ageMs(stats)) < CLOCK_TICK_MS[stats.ctimeNs % 1_000_000_000n === 0n ? 'coarse' : 'fine']
   }
 
-  #fileSystemType(path: string, { dev }: BigIntStats): number {
+  #fileSystemType(path: string, dev: number): number {
     const type = this.#fileSystemTypes.get(dev) ?? statfsSync(osPath(path)).type
     this.#fileSystemTypes.set(dev, type)
     return type

@@ -1,4 +1,3 @@
-import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { isWithin, outermost } from '../../../fs/entries.ts'
@@ -13,6 +12,7 @@ import { cacheDirectory } from '../../../util/paths.ts'
 import type { FileSource } from '../project-files.ts'
 import { completedAccountFiles } from './caller-account.ts'
 import { FileServer } from './file-server.ts'
+import { hashStream } from '../../../util/stream-hash.ts'
 
 const SHARED_MEMORY = '/dev/shm'
 const MAX_PREFETCHED_BLOCKS = 4000
@@ -48,7 +48,8 @@ export class SharedView {
       uid,
       gid,
       accountFiles: completedAccountFiles(uid, gid),
-      directories: viewDirectories(spec, dataDir)
+      directories: viewDirectories(spec, dataDir),
+      knowsPrefetch: true
     }
   }
 
@@ -83,14 +84,14 @@ export class SharedView {
   }
 
   /** Adds the blocks of the caller's files to what a machine can fetch. */
-  sourceFor(machine: JobMachine, others: FileSource): FileSource {
+  sourceFor(machine: JobMachine, others: FileSource, isPrefetch: boolean): FileSource {
     const serverFor = (): FileServer => this.#serverFor(machine)
     const served = this.#served
     async function* read(key: string): AsyncGenerator<Uint8Array, void> {
       const block = parseBlockKey(key)
       if (block === undefined) yield* others.read(key)
       else {
-        yield await serverFor().read(block)
+        yield await serverFor().read(block, isPrefetch)
         if (isInstalledPath(block.path) && served.size < MAX_PREFETCHED_BLOCKS) served.add(key)
       }
     }
@@ -102,12 +103,12 @@ export class SharedView {
       },
       hashPack: async (files, signal) => {
         if (files.every(({ key }) => parseBlockKey(key) === undefined)) return await others.hashPack(files, signal)
-        const hash = createHash('sha256')
-        for (const { key } of files) {
-          for await (const bytes of read(key)) hash.update(bytes)
-          await yieldIfBusy()
-        }
-        return hash.digest('hex')
+        return await hashStream(async add => {
+          for (const { key } of files) {
+            for await (const bytes of read(key)) await add(bytes)
+            await yieldIfBusy()
+          }
+        })
       }
     }
   }

@@ -35,6 +35,12 @@ export interface Standing {
   readonly isOwnerOnly: boolean
 }
 
+interface Decision {
+  readonly parent: Standing
+  readonly mode: number
+  readonly standing: Standing
+}
+
 /** Decides which of the caller's files other machines may read for one job. */
 export class SharingRules {
   readonly root: Standing
@@ -50,6 +56,8 @@ export class SharingRules {
   readonly #conventional: ReadonlySet<string>
   /** by directory: its `.nightshiftignore` */
   readonly #ignoreRules = new BoundedMap<string, Ignore | undefined>(MAX_CACHED_RULES)
+  /** by path, since each request passes through the same directories */
+  readonly #standings = new BoundedMap<string, Decision>(MAX_CACHED_RULES)
 
   constructor(spec: CommandJobSpec, { recorded, temporary, caches, hidden }: JobDirectories) {
     const { cwd, env } = spec
@@ -88,7 +96,16 @@ export class SharingRules {
   }
 
   standingOf(parent: Standing, name: string, mode: number): Standing {
-    const path = join(parent.path, name)
+    const path = parent.path === '/' ? `/${name}` : `${parent.path}/${name}`
+    const known = this.#standings.get(path)
+    if (known?.parent === parent && known.mode === mode) return known.standing
+    const standing = this.#decide(parent, path, mode)
+    this.#standings.set(path, { parent, mode, standing })
+    return standing
+  }
+
+  #decide(parent: Standing, path: string, mode: number): Standing {
+    const name = basename(path)
     const isDirectory = (mode & constants.S_IFMT) === constants.S_IFDIR
     const isCwd = path === this.#cwd
     const isBasefile = parent.isBasefile || this.#basefiles.has(path)
@@ -128,6 +145,8 @@ export class SharingRules {
   #add(to: Set<string>, path: string): void {
     const real = realLocation(path)
     to.add(path).add(real)
+    this.#standings.delete(path)
+    this.#standings.delete(real)
     this.#allowWayTo(dirname(path))
     this.#allowWayTo(dirname(real))
   }
