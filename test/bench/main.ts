@@ -28,9 +28,10 @@ if (first === undefined || first === 'reuse') await (await import('./reuse.ts'))
 if (first === undefined || first === 'warm') await (await import('./warm.ts')).benchWarm()
 if (first === undefined || first === 'python') await (await import('./python.ts')).benchPython(rest)
 if (first === undefined || first === 'view') await (await import('./view.ts')).benchView(rest)
+if (first === undefined || first === 'transfer') await (await import('./transfer/main.ts')).benchTransfer(rest)
 if (first === 'volunteers') await (await import('./volunteers.ts')).benchVolunteers(rest)
 if (first === 'churn') await (await import('./churn.ts')).benchChurn(rest)
-if (!['churn', 'native', 'map', 'python', 'view'].includes(first ?? '')) {
+if (!['churn', 'native', 'map', 'python', 'transfer', 'view'].includes(first ?? '')) {
   for (const [name, bench] of Object.entries(BENCHES)) {
     if (first === undefined || first === name || rest.includes(name)) printMeasurements(await bench())
   }

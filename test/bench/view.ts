@@ -1,5 +1,4 @@
-import { execFileSync, spawn } from 'node:child_process'
-import { once } from 'node:events'
+import { execFileSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { setTimeout as delay } from 'node:timers/promises'
@@ -9,10 +8,8 @@ import { median } from './measurement.ts'
 
 /** scripts/test-python installs scikit-learn here. */
 const TOOLS = 'node_modules/.cache/nightshift/python-tools'
-const IMPORT = `nightshift map python -c 'import sklearn.svm' ::: 1`
-const PROXY_PORT = 4999
 const MIB = 1024 ** 2
-const PARTS = { imports, latency, range, files, machines: secondMachine }
+const PARTS = { range, files, machines: secondMachine }
 
 /** Commands on a machine that has none of the caller's files or programs, at 1 Gbit/s. Needs root. */
 export async function benchView(wanted: readonly string[]): Promise<void> {
@@ -51,52 +48,10 @@ async function measure(machines: UserMachines, line: string): Promise<{ seconds:
   return { seconds: end - start, mib: ((await machines.internet.received('desktop')) - before) / MIB }
 }
 
-async function medianOfThree(machines: UserMachines, line: string): ReturnType<typeof measure> {
-  const runs = [await measure(machines, line), await measure(machines, line), await measure(machines, line)]
-  return { seconds: median(runs.map(({ seconds }) => seconds)), mib: median(runs.map(({ mib }) => mib)) }
-}
-
 /** A new worker has an empty cache. */
 async function onlyDesktop(machines: UserMachines): Promise<void> {
   await machines.kill('worker')
   await machines.joinDesktop('', { isBare: true })
-}
-
-async function compareImports(machines: UserMachines, title: string, prepare?: () => Promise<void>): Promise<void> {
-  await machines.up()
-  const local = await medianOfThree(machines, IMPORT)
-  await prepare?.()
-  await onlyDesktop(machines)
-  const runs = { 'empty cache': await measure(machines, IMPORT), 'next job': await medianOfThree(machines, IMPORT) }
-  console.log(`importing scikit-learn, ${title}: ${local.seconds.toFixed(2)} s on the caller's machine`)
-  for (const [name, { seconds, mib }] of Object.entries(runs))
-    console.log(
-      `    ${name}: ${seconds.toFixed(2)} s, ${(seconds / local.seconds).toFixed(2)} times, ${mib.toFixed(2)} MiB`
-    )
-}
-
-async function imports(machines: UserMachines): Promise<void> {
-  await compareImports(machines, 'goals 3 and 1.15 times, then under 1 MiB')
-}
-
-async function latency(machines: UserMachines): Promise<void> {
-  const proxies: ReturnType<typeof spawn>[] = []
-  const delayCoordinator = async (): Promise<void> => {
-    const port = /\/ip4\/127\.0\.0\.1\/tcp\/(\d+)/.exec(await machines.output('nightshift status --output json'))?.[1]
-    const proxy = ['node_modules/.bin/tsx', 'test/bench/delay-proxy.ts', String(PROXY_PORT), String(port), '10']
-    const [program = '', ...args] = [...machines.internet.on('laptop'), ...proxy]
-    const child = spawn(program, args, { stdio: ['pipe', 'pipe', 'inherit'] })
-    proxies.push(child)
-    await once(child.stdout, 'data')
-    const rule = `iifname eth tcp dport ${port} redirect to ${PROXY_PORT}`
-    onHost(machines, 'laptop', `nft 'table ip slow { chain in { type nat hook prerouting priority -100; ${rule}; }; }'`)
-  }
-  try {
-    await compareImports(machines, '20 ms round trip', delayCoordinator)
-    onHost(machines, 'laptop', 'nft delete table ip slow')
-  } finally {
-    for (const proxy of proxies) proxy.stdin?.end()
-  }
 }
 
 async function range(machines: UserMachines): Promise<void> {
