@@ -20,7 +20,8 @@ export interface Interpreter {
 export async function startInterpreter(snapshotPath: string | undefined): Promise<Interpreter> {
   if (snapshotPath !== undefined) {
     try {
-      return seal(await load({ ...BASE, _loadSnapshot: new Uint8Array(readFileSync(snapshotPath)) }))
+      const { buffer, byteOffset, length } = readFileSync(snapshotPath)
+      return seal(await load({ ...BASE, _loadSnapshot: new Uint8Array(buffer, byteOffset, length) }))
     } catch {
       // fall back to a cold start
     }
