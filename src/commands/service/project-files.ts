@@ -16,8 +16,8 @@ import type { PackEntry } from '../../protocol/tracker.ts'
 import { yieldIfBusy } from '../../util/yield.ts'
 import { isCredential } from './sharing/credentials.ts'
 import { hashStream } from '../../util/stream-hash.ts'
+import { BLOCK_BYTES } from '../../protocol/caller-files.ts'
 
-const READ_BYTES = 256 * 1024
 const MAX_LINKED_DIRECTORIES = 16
 /** They travel with every command. */
 const MAX_EDITED_FILES = 100
@@ -199,6 +199,6 @@ export class ProjectFiles {
     if (stdin !== undefined) yield* readStdin(stdin, this.#scope.cwd)
     else if (path === undefined) throw new Error('the file is not part of the job')
     else if (statSync(osPath(path)).size <= LIMITS.commandInlineBytes) yield readFileSync(osPath(path))
-    else yield* createReadStream(osPath(path), { highWaterMark: READ_BYTES }) as AsyncIterable<Buffer>
+    else yield* createReadStream(osPath(path), { highWaterMark: BLOCK_BYTES }) as AsyncIterable<Buffer>
   }
 }

@@ -6,6 +6,7 @@ import { isEnvironment } from '../../fs/project.ts'
 import type { StdinPart } from '../../model/command.ts'
 import type { SnapshotEntry } from '../../protocol/commands.ts'
 import { decodeOsString, osPath } from '../../util/os-string.ts'
+import { BLOCK_BYTES } from '../../protocol/caller-files.ts'
 
 // Metadata calls are synchronous here: a round trip through the thread pool costs ten times as much as the call.
 
@@ -160,7 +161,7 @@ export async function* readStdin(parts: readonly StdinPart[], cwd: string): Asyn
     if ('data' in part) yield Buffer.from(part.data, 'base64')
     else if (part.size > 0) {
       const range = { start: part.offset, end: part.offset + part.size - 1 }
-      const stream = createReadStream(osPath(resolve(cwd, part.path)), range)
+      const stream = createReadStream(osPath(resolve(cwd, part.path)), { ...range, highWaterMark: BLOCK_BYTES })
       yield* stream as AsyncIterable<Buffer>
       if (stream.bytesRead < part.size) throw new Error(`${part.path} has become shorter`)
     }

@@ -32,6 +32,7 @@ import type { JobLink } from './job-link.ts'
 import type { QueuedCommand } from './queued-task.ts'
 import { RunPermits } from './run-permits.ts'
 import type { TaskNeeds } from '../../worker/owner/admission-entry.ts'
+import { BLOCK_BYTES } from '../../protocol/caller-files.ts'
 
 /** Per stream and attempt. The rest is sent with the result. */
 const MAX_LIVE_OUTPUT_BYTES = 4 * 1024 * 1024
@@ -346,7 +347,10 @@ export class CommandRunner {
         hasCaller,
         seesCommits: command.rerun !== undefined || task.assignment.seesCommits === true
       },
-      stdin: fetchedStdin === undefined ? stdin && (() => readStdin(stdin, cwd)) : () => createReadStream(fetchedStdin),
+      stdin:
+        fetchedStdin === undefined
+          ? stdin && (() => readStdin(stdin, cwd))
+          : () => createReadStream(fetchedStdin, { highWaterMark: BLOCK_BYTES }),
       onOutput: (stream, offset, bytes) => {
         task.recordOutput(stream, bytes)
         if (liveOutput === true && offset < MAX_LIVE_OUTPUT_BYTES && !task.hasOutputGap)
