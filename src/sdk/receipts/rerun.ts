@@ -25,6 +25,7 @@ import type { Problems } from '../../verification/sealed-file.ts'
 import { openBlockRunner } from '../local/block-sandbox.ts'
 import { fileSha256, sha256Of } from '../../fs/file-hash.ts'
 import type { Frontend } from '../frontend.ts'
+import { importedImagesIfAvailable } from '../imported-images.ts'
 import { approveOnce } from '../approval/approve.ts'
 import { networkCapabilities } from '../approval/capabilities.ts'
 import { hex } from '../../util/hex.ts'
@@ -111,13 +112,7 @@ export async function rerunChunks(
   try {
     const inputs = await inputFiles(recipe, lines, sources, dir)
     for (const app of apps) {
-      const runner = await openRunner(
-        frontend,
-        app.recipe,
-        statement,
-        await appFiles(app.recipe.app, sources),
-        sources.allowProcessIsolation === true
-      )
+      const runner = await openRunner(frontend, app.recipe, statement, await appFiles(app.recipe.app, sources), sources)
       try {
         for (const line of app.lines) {
           const ofChunk = hex(chunkSeed({ seed, spec: app.recipe }, line.chunk, line.inputHash))
@@ -294,12 +289,13 @@ async function openRunner(
   recipe: JobRecipe,
   statement: JobStatement,
   bundle: readonly InputFile[],
-  allowProcessIsolation: boolean
+  { allowProcessIsolation = false, data }: RerunSources
 ): Promise<ChunkRunner> {
   const { platform } = recipe.app.manifest
   const task = taskOf(recipe, statement.chunks)
   const { limits } = task
-  const runner = await openBlockRunner(frontend, recipe.app, bundle, { platform, limits, allowProcessIsolation })
+  const options = { platform, limits, allowProcessIsolation, images: importedImagesIfAvailable(data, frontend) }
+  const runner = await openBlockRunner(frontend, recipe.app, bundle, options)
   if (runner.image?.config.sha256 !== provenanceHashesOf(task).imageDigest) {
     await runner.close()
     throw new NightshiftError(
