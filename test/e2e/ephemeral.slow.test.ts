@@ -1,5 +1,5 @@
 import { writeFile } from 'node:fs/promises'
-import { afterAll, beforeAll, expect, it } from 'vitest'
+import { afterEach, beforeEach, expect, it } from 'vitest'
 import { StandInGpus } from '../support/gpus.ts'
 import { UserMachines } from '../support/user-machines.ts'
 
@@ -39,12 +39,13 @@ async function expectOutput(script: string, ...lines: readonly (string | number)
   expect(stdout.split('\n').slice(0, -1), stderr).toEqual(lines.map(String))
 }
 
-beforeAll(async () => {
+// Tests revoke the token and restart the coordinator, so each has its own.
+beforeEach(async () => {
   machines = await UserMachines.make()
   await writeFile(machines.path('signals.cjs'), SIGNALS)
   await expectOutput('mkdir ~/shared ~/scratch; coordinator; nightshift join-token create pool --data ~/data >~/token')
 })
-afterAll(async () => await machines.close())
+afterEach(async () => await machines.close())
 
 it('stays within its allocation, hands a command over when preempted, and leaves nothing behind', async () => {
   await expectOutput(
