@@ -287,7 +287,7 @@ describe('a store with a mirror', () => {
   const MUTATIONS = SOAK ? 1000 : 8
   it(`detects or survives ${MUTATIONS} random corruptions without returning a wrong value`, async () => {
     const seed = TEST_SEED
-    console.log(`seed ${seed} (NIGHTSHIFT_SEED replays it)`)
+    if (SOAK) console.log(`seed ${seed} (NIGHTSHIFT_SEED replays it)`)
     const seeded = new SeededRandom(seed)
     const random = (): number => seeded.fraction()
     const good = join(dir, 'good')
@@ -319,7 +319,7 @@ describe('a store with a mirror', () => {
         else tally.harmless++
       }
     }
-    console.log(JSON.stringify(tally))
+    if (SOAK) console.log(JSON.stringify(tally))
     expect(tally.repaired + tally.healed).toBeGreaterThan(0)
   }, 600_000)
 })

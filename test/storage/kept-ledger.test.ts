@@ -157,7 +157,7 @@ describe("a coordinator's persisted ledger", () => {
 
   it(`survives or repairs ${MUTATIONS} random single-file corruptions`, async () => {
     const seed = TEST_SEED
-    console.log(`seed ${seed} (NIGHTSHIFT_SEED replays it)`)
+    if (SOAK) console.log(`seed ${seed} (NIGHTSHIFT_SEED replays it)`)
     const random = new SeededRandom(seed)
     const tally = { harmless: 0, healed: 0, repaired: 0, archive: 0 }
     for (let i = 0; i < MUTATIONS; i++) {
@@ -190,7 +190,7 @@ describe("a coordinator's persisted ledger", () => {
       })
       await ledger.close()
     }
-    console.log(JSON.stringify(tally))
+    if (SOAK) console.log(JSON.stringify(tally))
     expect(tally.repaired + tally.archive).toBeGreaterThan(0)
   }, 900_000)
 

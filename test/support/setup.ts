@@ -16,6 +16,9 @@ if (process.env.NODE_EXTRA_CA_CERTS !== undefined && !FULL) {
   delete process.env.NODE_EXTRA_CA_CERTS
 }
 
+// The product sets this for its own S3 clients, and tests make others.
+process.env.AWS_SDK_JS_NODE_VERSION_SUPPORT_WARNING_DISABLED = 'true'
+
 // tests write their own apps, and have no terminal to approve them at
 process.env.NIGHTSHIFT_TRUSTED_FOLDERS = tmpdir()
 

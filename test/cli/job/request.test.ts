@@ -212,7 +212,9 @@ describe('a job whose app has a template', () => {
         new AbortController().signal
       )
     expect((await sent(false)).dataDestination).toEqual(dataDestination)
+    const say = vi.spyOn(TERMINAL, 'say').mockReturnValue()
     expect((await sent(true)).dataDestination).toBeUndefined()
+    expect(say).toHaveBeenCalledWith(expect.stringContaining(endpoint))
   })
 
   it("drops the template's partitioner parameters if the partitioner is overridden", async () => {

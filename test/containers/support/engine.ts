@@ -25,7 +25,8 @@ export const CONTAINER_SKIP_REASON =
     : BUSYBOX === undefined
       ? 'busybox-static is not installed'
       : undefined
-if (CONTAINER_SKIP_REASON !== undefined) console.warn(`container tests are skipped: ${CONTAINER_SKIP_REASON}`)
+if (CONTAINER_SKIP_REASON !== undefined && process.env['DOCKER_HOST'] !== 'none')
+  console.warn(`container tests are skipped: ${CONTAINER_SKIP_REASON}`)
 
 const MIB = 1024 * 1024
 const LIMITS: Limits = { wallMs: 60_000, memoryMiB: 64, outputBytes: 8 * MIB, outputFiles: 100, logBytes: 64 * 1024 }

@@ -60,6 +60,8 @@ async function startProxy(password = 'p%40ss') {
     await guarded.close()
   })
   for (const name of ['HTTP_PROXY', 'https_proxy']) vi.stubEnv(name, endpoint.replace('//', `//me:${password}@`))
+  // Node warns of this variable.
+  vi.spyOn(process, 'emitWarning').mockReturnValue()
   vi.stubEnv('NODE_TLS_REJECT_UNAUTHORIZED', '0')
   return { asked, connections, guarded, port: new URL(plain.endpoint).port }
 }
