@@ -59,7 +59,7 @@ it.skipIf(!hasBrowser)('steers a job in the dashboard, and keeps its results', a
   await page.locator('input[type=file]').first().setInputFiles(corrected)
   await page.getByText(/reused/).waitFor()
   await click('Start')
-  expect(await page.getByLabel('result', { exact: true }).innerText()).toMatch(/^a\nb\nc/)
+  await expect.poll(async () => await page.getByLabel('result', { exact: true }).innerText()).toMatch(/^a\nb\nc/)
   const second = await client.get(`/v1/computing${new URL(page.url()).pathname}`)
   expect(second).toMatchObject({ job: { run: { executions: 1, reuse: { chunks: 2 } } } })
 })

@@ -1,5 +1,6 @@
-import { mkdir, readFile, writeFile } from 'node:fs/promises'
-import { afterAll, beforeAll, expect, it } from 'vitest'
+import { randomUUID } from 'node:crypto'
+import { mkdir, readFile, rm, writeFile } from 'node:fs/promises'
+import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import type { AttemptView } from '../../../src/coordinator/access/chunks.ts'
 import type { JobView } from '../../../src/model/job.ts'
 import { until } from '../../support/command.ts'
@@ -118,11 +119,16 @@ it('takes a paid job through every setback by its printed remedies, and repeats 
 it('holds back the commands of a paused map, also across a kill of the coordinator', async () => {
   await machines.kill()
   await machines.up()
-  const started = await shell(`nightshift map --detach -j1 'sleep 1; echo {} >out-{}' ::: $(seq 12)`)
+  const gate = `/dev/shm/nightshift-test-${randomUUID()}`
+  onTestFinished(async () => await rm(gate, { force: true }))
+  // A command gets a private view of the directories that its line names.
+  await writeFile(machines.path('gate.sh'), `until [ $1 = 1 -o -e ${gate} ]; do sleep .2; done`)
+  const started = await shell(`nightshift map --detach -j1 'sh gate.sh {}; sleep 1; echo {} >out-{}' ::: $(seq 12)`)
   const [id = ''] = /j-[a-z2-7]{16}/.exec(started) ?? []
   const status = async (): Promise<JobView> => await json(`nightshift job describe ${id}`)
   await until(async () => (await machines.run('test -e out-1')).code === 0, WAIT_MS)
   const resume = suggested(await shell(`nightshift job pause ${id}`), 'job resume')
+  await writeFile(gate, '')
   await until(async () => (await status()).chunks.active === 0, WAIT_MS)
   const { done } = (await status()).chunks
   await machines.kill('coordinator')
