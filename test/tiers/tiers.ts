@@ -11,6 +11,8 @@ const ENGINE_FILES: Readonly<Record<Exclude<Stage, 'nodes'>, RegExp>> = {
   podman: /\/(hardening|interpreters|mounts|crashes|first-thread|gpus|contract)[^/]*$/
 }
 const HAS_LONGER_TESTS = /\b(SLOW|FULL)\b|NIGHTSHIFT_TEST_FULL/
+/** `barriers` also checks the dark theme in the full tier. */
+const DEPENDS_ON_TIER = /\b(FULL|NIGHTSHIFT_TEST_FULL|TEST_SEED|NIGHTSHIFT_SEED|barriers)\b/
 
 function linesOf(file: string): string[] {
   return readFileSync(file, 'utf8').match(/^[^#\n].*/gm) ?? []
@@ -31,6 +33,11 @@ export function filesOf(stage: Stage): string[] {
   const isLonger = (file: string): boolean =>
     /\.(slow|full)\.test\.ts$/.test(file) || HAS_LONGER_TESTS.test(readFileSync(file, 'utf8'))
   return all.filter(file => !isOfContainers(file) && isLonger(file))
+}
+
+/** True if the full tier would only repeat what CI runs of this file. */
+export function isCoveredByCi(file: string): boolean {
+  return ciFiles().includes(file) && !DEPENDS_ON_TIER.test(readFileSync(file, 'utf8'))
 }
 
 /** Leaves out the files that `progressReporter` has recorded. */

@@ -6,7 +6,7 @@ import { judge, nameOf } from './targets.ts'
 
 const { values } = parseArgs({
   options: {
-    /** a sample of the matrix, under a minute on two cores */
+    /** the highest tolerated share of attackers in two pools, one of them with noise; the seed chooses which */
     quick: { type: 'boolean', default: false },
     runs: { type: 'string', default: '1' },
     seed: { type: 'string', default: '1' },
@@ -28,6 +28,7 @@ const chunksEach = Number(values.chunks ?? (isExpensive ? 10 : 100))
 /** Minimum chunks per cell. With fewer, one batch that passes by chance amounts to several percent. */
 const MIN_CHUNKS = isExpensive ? 200 : 2000
 
+const noisyPool = pools[Number(values.seed) % pools.length]
 const cells = cellsOf({
   pools,
   shares,
@@ -37,7 +38,7 @@ const cells = cellsOf({
   noise: true,
   honest: values.attack === undefined && !isExpensive,
   ...(isExpensive ? { coreHours: Number(values.hours) } : {})
-})
+}).filter(cell => !values.quick || (cell.isNoisy === true) === (cell.workers === noisyPool))
 const startedAt = performance.now()
 console.log(
   'production policy, confidence 99 %; an honest machine gets one chunk in 10,000 wrong; ' +

@@ -1,7 +1,4 @@
 import { describe, expect, it } from 'vitest'
-import { FULL } from '../../support/full.ts'
-import { ATTACKS } from './attackers.ts'
-import { cellsOf, runCells } from './matrix.ts'
 import { judge, type Run } from './targets.ts'
 
 const CELL = { attack: 'naive', share: 0.3, workers: 10, chunksEach: 500, proven: false } as const
@@ -34,13 +31,6 @@ describe('verification targets', () => {
     expect(
       judge([{ cell: { ...CELL, ...cell }, outcome: { ...OUTCOME, ...outcome } }]).every(({ passed }) => passed)
     ).toBe(passes)
-  })
-
-  // The whole matrix takes most of an hour for each seed, and so is left to `npm run sim:verification`.
-  it.runIf(FULL).each([4, 10])('are met among %i workers at the highest tolerated share of attackers', async pool => {
-    const matrix = { pools: [pool], shares: [0.3], attacks: ATTACKS, chunksEach: 100, leastChunks: 2000, honest: true }
-    const runs = await runCells(cellsOf(matrix), [1])
-    expect(judge(runs).filter(({ passed }) => !passed)).toEqual([])
   })
 })
 
