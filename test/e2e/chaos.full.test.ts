@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { ChaosCluster } from '../../src/cluster/chaos/chaos-cluster.ts'
 import { type ChaosRig, chaosRig, worker } from '../support/chaos.ts'
+import { SOAK, TEST_SEED } from '../support/full.ts'
 
 /** One worker of each kind, and some honest ones. */
 const ALL_BEHAVIOURS = [
@@ -36,7 +37,7 @@ describe('cluster chaos', () => {
     await rig.close()
   })
 
-  it.each([1, 2, 3])(
+  it.each(SOAK ? [1, 2, 3] : [1 + (TEST_SEED % 3)])(
     'produces correct output and a balanced ledger under all faults (seed %i)',
     async seed => {
       const { code, report, stderr } = await rig.run(

@@ -1,13 +1,14 @@
 import { describe, expect, it } from 'vitest'
 import { SeededRandom } from '../simulation/random.ts'
 import { crashRig } from '../support/crash.ts'
-import { Api, type StartedNode } from '../support/nodes.ts'
-import { TEST_SEED } from '../support/full.ts'
+import { Api, ended, type StartedNode } from '../support/nodes.ts'
+import { SOAK, TEST_SEED } from '../support/full.ts'
 
 describe('a storm', () => {
   const JOBS = 20
   const KILLS = 200
-  it(`${KILLS} kills over ${JOBS} jobs lose nothing, pay nothing twice, and the balance is exact`, async () => {
+  const MIN_KILLS = 40
+  it(`up to ${KILLS} kills over ${JOBS} jobs lose nothing, pay nothing twice, and the balance is exact`, async () => {
     const seed = TEST_SEED
     console.log(`seed ${seed} (NIGHTSHIFT_SEED replays its choices)`)
     const random = new SeededRandom(seed)
@@ -21,7 +22,13 @@ describe('a storm', () => {
       let api = await Api.of(coordinator.dataDir)
       const ids: string[] = []
       for (let i = 0; i < JOBS; i++) ids.push((await rig.submit(api)) ?? '')
-      for (let kill = 0; kill < KILLS; kill++) {
+      const isRunning = async (): Promise<boolean> => {
+        for (const id of ids.toReversed()) if (!ended((await api.job(id)) as { state: string })) return true
+        return false
+      }
+      // only a soak run goes on killing idle nodes
+      let kills = 0
+      for (; kills < KILLS && (SOAK || kills < MIN_KILLS || (await isRunning())); kills++) {
         await new Promise(resolve => {
           setTimeout(resolve, 200 + random.fraction() * 1500)
         })
@@ -36,6 +43,7 @@ describe('a storm', () => {
           workers.set(name, await rig.start('worker', name, flags))
         }
       }
+      console.log(`${kills} kills`)
       for (const id of ids) await rig.expectRight(api, id)
       const { accounts } = (await api.call('GET', '/v1/wallet/accounts')) as {
         accounts: { balance: string; pending: string }[]

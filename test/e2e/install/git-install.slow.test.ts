@@ -6,7 +6,6 @@ import { gunzipSync } from 'node:zlib'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { pathWithBubblewrap } from '../../support/bubblewrap.ts'
 import { folder } from '../../support/folder.ts'
-import { FULL } from '../../support/full.ts'
 import { Internet } from '../../support/netns.ts'
 
 const run = promisify(execFile)
@@ -43,9 +42,11 @@ describe.runIf(process.getuid?.() === 0)('the committed tree, installed from a g
     await run('git', ['clone', '--quiet', '--bare', '--depth=1', `file://${resolve()}`, join(dir, 'nightshift.git')])
     await run('cp', ['-a', NODE_LTS, dir])
     await run('chown', ['-R', `${UID}:${UID}`, dir])
-    await shell(
-      'npm config set prefix ~/prefix; npm install --global --install-links --allow-git=all git+file://$HOME/nightshift.git'
-    )
+    // A build takes minutes, so the global installation reuses this one. scripts/test-install makes one from git.
+    await shell(`mkdir client; cd client; echo {} > package.json
+      npm install --silent --no-audit --allow-git=all git+file://$HOME/nightshift.git
+      tar -cf ~/nightshift.tar -C node_modules nightshift
+      npm install --global --ignore-scripts --offline --prefix ~/prefix ~/nightshift.tar`)
   }, INSTALL_TIMEOUT_MS)
   afterAll(async () => await internet.close())
 
@@ -99,9 +100,8 @@ describe.runIf(process.getuid?.() === 0)('the committed tree, installed from a g
     await expect(shell(install, { home: join(dir, 'refused') })).rejects.toThrow('--install-links')
   })
 
-  it.runIf(FULL)('works as a dependency', { timeout: INSTALL_TIMEOUT_MS }, async () => {
-    const script = `mkdir client; cd client; echo {} > package.json
-      npm install --silent --allow-git=all git+file://$HOME/nightshift.git
+  it('works as a dependency', async () => {
+    const script = `cd client
       node_modules/.bin/nightshift --version
       node --input-type=module -e "import { connect } from 'nightshift'; console.log(typeof connect)"`
     expect(await shell(script)).toMatch(/^\d+\.\d+\.\d+\+[\da-f]{8,}\nfunction\n$/)
