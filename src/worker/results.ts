@@ -78,7 +78,8 @@ function handleResult(
   if (isPreempted(turn.state, result.ok)) {
     turn.forget(content)
     removeAttempt(turn, key, attempt)
-    return turn.send(attempt.coordinator, { decline: { attempt: attempt.id, reason: drainingReason('stopping') } })
+    const why = (result.ok ? undefined : result.givenBack) ?? drainingReason('stopping')
+    return turn.send(attempt.coordinator, { decline: { attempt: attempt.id, reason: why } })
   }
   if (!result.ok) {
     removeAttempt(turn, key, attempt)
