@@ -5,11 +5,13 @@ import type { Turn } from '../../turn.ts'
 import { UNVERIFIABLE } from '../admission.ts'
 import { decidesAlone } from '../policy.ts'
 import { isAuthoritative } from '../attempt-policy.ts'
+import { provedNondeterministic } from '../comparability.ts'
 
 /** Two reference runs of `chunk` differed. The job continues like one whose app declares `determinism: none`. */
 export function markNondeterministic(turn: Turn, job: Job, chunk: Chunk): void {
   const { record } = job
-  record.nondeterministic = { chunk: chunk.index }
+  // the warning names the chunk, and would be printed again for each one whose comparison was under way
+  if (!provedNondeterministic(job)) record.nondeterministic = { chunk: chunk.index }
   turn.saveJob(job)
   turn.warn(UNVERIFIABLE.text, { job: record.id, chunk: chunk.index, app: record.spec.app.manifest.name })
   for (const worker of job.live.awards.keys())
