@@ -23,7 +23,7 @@ const CHECKS = [
   'response_headers_conformance'
 ]
 /** Streaming routes, sign-out (which invalidates the test's token) and routes that would run random commands. */
-const EXCLUDED_PATHS = '(/events|/images/pull|/signout|/map|/commands)$'
+const EXCLUDED_PATHS = '(/events|/live|/images/pull|/signout|/map|/commands)$'
 
 /** Installs schemathesis from PyPI into a virtualenv on first use. */
 async function schemathesis(): Promise<string> {
@@ -45,10 +45,16 @@ describe('the OpenAPI specification', () => {
     network = await localNetwork(0)
     const app = await pushPython(network.api, 'app', 'pass\n', { register: true, manifest: { name: 'fine' } })
     const { id } = await network.api.submit({ name: 'one', app, config: {} })
+    // there are no workers, so the log and the results of a running job would be followed forever
+    const { id: endedId } = (await network.api.submit({ name: 'ended', app, config: {} })) as { id: string }
+    await network.api.call('POST', `/v1/computing/jobs/${endedId}/abort`, {})
     await writeFile(
       join(network.dir, 'schemathesis.toml'),
       `[[operations]]
-include-path-regex = "/jobs/.*[{]id[}]"
+include-path-regex = "/jobs/[{]id[}]/(logs|chunk-results)$"
+parameters = { id = "${endedId}" }
+[[operations]]
+include-path-regex = "/jobs/.*[{]id[}](?!/(logs|chunk-results)$)"
 parameters = { id = "${id as string}" }
 [[operations]]
 include-path-regex = "/dev/(apps|blocks)/[{]tag[}]"
