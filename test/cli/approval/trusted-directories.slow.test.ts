@@ -201,7 +201,7 @@ it.runIf(process.platform === 'linux' && existsSync('/usr/bin/script'))(
 
 it("requires approval to rerun a receipt's app with network access", async () => {
   const manifest = { name: 'xy', platform: 'host', platform_config: { network: 'egress' }, determinism: 'bitwise' }
-  const recipe = { app: { manifest, files: [] }, partitioner: { builtin: 'lines' }, source: { files: 1 } }
+  const recipe = { app: { manifest, files: [] }, partitioner: { builtin: 'lines' }, source: { files: 1 }, config: {} }
   const sample = new ChunkSample(1, 'seed')
   sample.offer({ chunk: 0 } as ChunkLine)
   const statement = { seed: '00' } as JobStatement

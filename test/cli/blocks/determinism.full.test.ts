@@ -179,7 +179,7 @@ describe('determinism check', () => {
     await expect(testExample(TERMINAL, await block(`${OUT}.write(os.urandom(8).hex())`))).rejects.toMatchObject({
       code: 'NS_E_NOT_DETERMINISTIC',
       message: expect.stringContaining('out.txt differs, probably in random identifiers') as string,
-      remedy: expect.stringContaining('"fuzzy"') as string
+      remedy: expect.stringContaining('app test --repeat 3') as string
     })
     await expect(testExample(TERMINAL, await block('sys.exit(4)'))).rejects.toMatchObject({
       code: 'NS_E_APP_FAILED',

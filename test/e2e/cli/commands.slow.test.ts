@@ -83,7 +83,7 @@ describe('the CLI', () => {
     expect(report).toMatchObject({ state: 'COMPLETED', chunks: { total: 4, done: 4, failed: 0 }, out: 'result' })
     // `lost` appears if a slow attempt was overtaken by its copy.
     const fields = Object.keys(report).filter(field => field !== 'lost')
-    expect(fields.sort()).toEqual(['chunks', 'cost', 'id', 'out', 'state'])
+    expect(fields.sort()).toEqual(['chunks', 'cost', 'coverage', 'id', 'out', 'state'])
     const total = JSON.parse(await readFile(join(dir, 'result', 'total.json'), 'utf8')) as { lines: number }
     expect(total.lines).toBe(1000)
     expect((await nightshift(['receipt', 'verify', 'result.receipt.json', '--outputs', 'result'])).code).toBe(0)
