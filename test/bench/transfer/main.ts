@@ -119,7 +119,7 @@ async function files(bed: Testbed): Promise<void> {
   })
 }
 
-export async function installIdentityApps(bed: Testbed): Promise<void> {
+async function installIdentityApps(bed: Testbed): Promise<void> {
   const image = 'localhost/busybox:bench'
   writeFileSync(bed.machines.path('busybox.tar'), await archiveOf(makeImage([await busyboxLayer()]), image))
   await bed.time(`nightshift image import ~/busybox.tar --name ${image}`)
@@ -186,7 +186,7 @@ async function api(bed: Testbed): Promise<void> {
   }
 }
 
-export async function installScikitLearn({ machines }: Testbed): Promise<void> {
+async function installScikitLearn({ machines }: Testbed): Promise<void> {
   await machines.output('python3 -m venv --without-pip venv')
   const site = (await machines.output('echo ~/venv/lib/*/site-packages')).trim()
   execFileSync('sh', ['-c', `cp -a ${TOOLS}/lib/*/site-packages/. "$0"`, site])
@@ -205,7 +205,7 @@ async function imports(bed: Testbed): Promise<void> {
     return await importOnce()
   }
   await bed.machines.kill('worker')
-  await bed.machines.up()
+  await bed.machines.output('nightshift up --worker')
   const local = await medianRun(importOnce, Number)
   for (const { ms, goal } of [
     { ms: 0, goal: 3 },
