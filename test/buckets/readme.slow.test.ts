@@ -77,7 +77,8 @@ describe.skipIf(SERVERS.s3 === undefined)(
     }
 
     it('makes an app and runs it, from the shell and from a program', async () => {
-      await shell(await codeBelow('## Run a job'))
+      // This machine has logged in to a coordinator, so it starts none of its own.
+      await shell((await codeBelow('## Run a job')).replace(/^nightshift up\b.*\n/, ''))
       expect(JSON.parse(await readFile(here('result/total.json'), 'utf8'))).toMatchObject({ lines: 1000 })
       await rm(here('result'), { recursive: true })
       await writeFile(here('run.mjs'), await codeBelow('In TypeScript or JavaScript'))
