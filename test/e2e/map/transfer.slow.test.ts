@@ -110,9 +110,9 @@ describe.runIf(IS_ROOT)('data on its way to another machine', () => {
   })
 
   it('is compressed on a slow link', async () => {
-    await succeed('seq 4000000 | head -c 24M >text')
+    await succeed('seq 9000000 | head -c 64M >text')
     const { mib } = await onSlowLink('20mbit', async () => await compare('cksum ::: text'))
-    expect(mib).toBeLessThan(18)
+    expect(mib).toBeLessThan(48)
   })
 
   const FAULTS = { cut: 'reject with tcp reset', corrupted: '@th,4000,32 set 0x12345678' }
