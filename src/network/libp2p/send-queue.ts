@@ -22,7 +22,8 @@ export function writeWholePackets(connection: MessageStream, socket: Socket): vo
     socket.cork()
     for (const piece of data.sublist(0, sentBytes)) socket.write(piece)
     socket.uncork()
-    return { sentBytes, canSendMore: !socket.writableNeedDrain }
+    // `writableNeedDrain` is set by a corked write even if the kernel then takes all of it.
+    return { sentBytes, canSendMore: socket.writableLength < socket.writableHighWaterMark }
   }
 }
 
