@@ -40,6 +40,11 @@ interface Rig extends Served {
   readonly close: () => Promise<void>
 }
 
+async function abortJob(server: Served['server'], id: string): Promise<void> {
+  const headers = { authorization: `Bearer ${TOKEN}` }
+  await server.inject({ method: 'POST', url: `/v1/computing/jobs/${id}/abort`, headers })
+}
+
 async function openRig(image: Uint8Array): Promise<Rig> {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-fuzz-'))
   const node = await startCoordinator({
@@ -108,7 +113,7 @@ async function openRig(image: Uint8Array): Promise<Rig> {
   const { job: submitted }: { job: { id: string } } = (
     await server.inject({ method: 'POST', url: '/v1/computing/jobs', headers: { authorization }, payload: job })
   ).json()
-  await server.inject({ method: 'POST', url: `/v1/computing/jobs/${submitted.id}/abort`, headers: { authorization } })
+  await abortJob(server, submitted.id)
   return {
     server,
     jobId: submitted.id,
@@ -177,16 +182,13 @@ export async function http(): Promise<Target> {
       const rig = await rigs.next()
       const request = requestOf(dice, rig)
       if (pulls(request) && isRemoteImage(imageNameIn(request.payload))) return false
+      // A retry may have revived the job, whose events and logs would then never end.
+      if (['GET', 'HEAD'].includes(request.method)) await abortJob(rig.server, rig.jobId)
       const { taken, status, body } = await sendRequest(rig.server, request)
       // Abort new jobs so that no request waits on them. A dashboard URL also ends in /jobs.
       const isOfJobs = request.url.startsWith('/v1/') && request.url.endsWith('/jobs')
       const made = status === 200 && body !== '' && isOfJobs ? idOf(body) : undefined
-      if (made !== undefined)
-        await rig.server.inject({
-          method: 'POST',
-          url: `/v1/computing/jobs/${made}/abort`,
-          headers: { authorization: `Bearer ${TOKEN}` }
-        })
+      if (made !== undefined) await abortJob(rig.server, made)
       rig.check()
       return taken
     },

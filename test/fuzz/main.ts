@@ -40,3 +40,5 @@ for (const { name, open } of targets) {
       `${seconds.toFixed(1)} s, memory ${grownBy < 0 ? '' : '+'}${(grownBy / 2 ** 20).toFixed(1)} MiB`
   )
 }
+// An input that hangs would keep the process alive.
+if (process.exitCode === 1) process.exit()

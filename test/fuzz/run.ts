@@ -1,6 +1,7 @@
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { Prng } from '../../src/cluster/chaos/prng.ts'
+import { raceTimeout } from '../../src/util/deadline.ts'
 
 /** A parser of untrusted input. */
 export interface Target {
@@ -20,6 +21,9 @@ export interface FuzzResult {
   /** Heap growth in bytes over the second half of the run, measured after GC. */
   readonly grownBy: number
 }
+
+/** Reports a hang. It is far above what a busy machine needs. */
+const INPUT_TIMEOUT_MS = 120_000
 
 setFlagsFromString('--expose-gc')
 const collect = runInNewContext('gc') as () => void
@@ -41,7 +45,7 @@ function inputsOf(target: Pick<Target, 'every'>, frames: number): number {
 
 /**
  * Fuzzes a target from one seed.
- * @throws Error with the input's index, on an unexpected exception or an unhandled rejection
+ * @throws Error with the input's index, on a hang, an unexpected exception or an unhandled rejection
  */
 export async function fuzz(target: Target, frames: number, seed: number, from = 0): Promise<FuzzResult> {
   const inputs = from + inputsOf(target, frames)
@@ -56,7 +60,9 @@ export async function fuzz(target: Target, frames: number, seed: number, from = 
     for (let i = from; i < inputs; i++) {
       if (i === (from + inputs) >> 1) half = memoryInUse()
       try {
-        if (await target.feed(diceOf(seed, i))) taken++
+        const isTaken = await raceTimeout(Promise.resolve(target.feed(diceOf(seed, i))), INPUT_TIMEOUT_MS, undefined)
+        if (isTaken === undefined) throw new Error(`no answer in ${INPUT_TIMEOUT_MS / 1000} s`)
+        if (isTaken) taken++
       } catch (error) {
         throw new Error(`${target.name}, seed ${seed}, input ${i}: ${(error as Error).stack ?? String(error)}`, {
           cause: error
