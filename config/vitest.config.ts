@@ -1,11 +1,13 @@
 import { availableParallelism } from 'node:os'
 import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config'
-import { progressReporter } from '../test/tiers/tiers.ts'
+import { passedFiles, progressReporter } from '../test/tiers/tiers.ts'
 import { failureReporter } from '../test/support/failure-reporter.ts'
 import { FULL, SLOW } from '../test/support/full.ts'
 
 const { NIGHTSHIFT_TEST_PROGRESS: progress, NIGHTSHIFT_TEST_STAGE: stage } = process.env
-const recorders = progress !== undefined && stage !== undefined ? [progressReporter(stage, progress)] : []
+const isResumable = progress !== undefined && stage !== undefined
+const recorders = isResumable ? [progressReporter(stage, progress)] : []
+const passed = isResumable ? passedFiles(stage, progress) : []
 const longerTiers = [...(FULL ? [] : ['test/**/*.full.test.ts']), ...(SLOW ? [] : ['test/**/*.slow.test.ts'])]
 
 /** Directories whose tests need no node, sandbox or system package: the quick tier. */
@@ -28,7 +30,7 @@ function project(
     test: {
       name,
       include: testsIn(dirs),
-      exclude: [...exclude, ...longerTiers],
+      exclude: [...exclude, ...longerTiers, ...passed],
       setupFiles: SETUP,
       isolate: false,
       restoreMocks: true,
@@ -44,6 +46,7 @@ export default defineConfig({
   test: {
     globalSetup: 'test/support/build.ts',
     reporters: ['default', ...(SLOW ? [failureReporter] : []), ...recorders],
+    passWithNoTests: passed.length > 0,
     // passing tests are listed only above this
     slowTestThreshold: 30_000,
     // many tests wait for processes and timers, so two cores need more than two workers

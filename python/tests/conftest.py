@@ -6,12 +6,18 @@ from pathlib import Path
 
 import cloudpickle
 import pytest
+from progress import Progress
 from support import Machine
 
 import nightshift
 
 if not os.environ.get("NIGHTSHIFT_TEST_SLOW") and not os.environ.get("NIGHTSHIFT_TEST_FULL"):
     collect_ignore_glob = ["test_*_suite.py"]
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    if file := os.environ.get("NIGHTSHIFT_TEST_PROGRESS"):
+        config.pluginmanager.register(Progress(Path(file)))
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

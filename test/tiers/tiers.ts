@@ -40,10 +40,15 @@ export function isCoveredByCi(file: string): boolean {
   return ciFiles().includes(file) && !DEPENDS_ON_TIER.test(readFileSync(file, 'utf8'))
 }
 
-/** Leaves out the files that `progressReporter` has recorded. */
+/** The files that `progressReporter` has recorded. */
+export function passedFiles(stage: string, progressFile: string): string[] {
+  const lines = existsSync(progressFile) ? linesOf(progressFile) : []
+  return lines.filter(line => line.startsWith(`${stage} `)).map(line => line.slice(stage.length + 1))
+}
+
 export function remainingFiles(stage: Stage, progressFile = ''): string[] {
-  const passed = new Set(existsSync(progressFile) ? linesOf(progressFile) : [])
-  return filesOf(stage).filter(file => !passed.has(`${stage} ${file}`))
+  const passed = passedFiles(stage, progressFile)
+  return filesOf(stage).filter(file => !passed.includes(file))
 }
 
 /** Records each file as it passes, so that an interrupted run can be continued. */
