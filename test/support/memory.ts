@@ -10,10 +10,19 @@ export async function isKept(value: WeakRef<object>): Promise<boolean> {
   return value.deref() !== undefined
 }
 
-/** Live heap size after garbage collection. */
+/** A collection that frees less than this has only met noise. */
+const SETTLED_BYTES = 100_000
+
+/** Live heap size. What earlier test files left in this process can take several collections to go. */
 export function heapBytes(): number {
-  collectGarbage()
-  return process.memoryUsage().heapUsed
+  let size = Infinity
+  for (let settledRounds = 0; settledRounds < 2;) {
+    collectGarbage()
+    const { heapUsed } = process.memoryUsage()
+    settledRounds = size - heapUsed < SETTLED_BYTES ? settledRounds + 1 : 0
+    size = Math.min(size, heapUsed)
+  }
+  return size
 }
 
 export function collectGarbage(): void {
