@@ -1,4 +1,4 @@
-import { existsSync, lstatSync, readdirSync, readlinkSync, realpathSync } from 'node:fs'
+import { existsSync, lstatSync, readdirSync, readlinkSync, realpathSync, statSync } from 'node:fs'
 import { mkdir, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { isWithin } from '../../fs/entries.ts'
@@ -110,11 +110,21 @@ export async function hostCommand(run: HostRun, isolation: RunnerIsolation): Pro
   return isolation === 'namespaces' ? await inNamespaces(run) : asProcess(run)
 }
 
+/** A symlink to a program stays a symlink, because programs find their libraries relative to their real path. */
+function needArgs(path: string, needs: readonly string[]): string[] {
+  const others = needs.filter(need => need !== path)
+  if (statSync(path, { throwIfNoEntry: false })?.isFile() === true && !isWithin(path, others)) {
+    const target = realpathSync(path)
+    if (target !== path && isWithin(target, [...others, ...SYSTEM_PROGRAM_DIRS])) return ['--symlink', target, path]
+  }
+  return ['--ro-bind', path, path]
+}
+
 async function inNamespaces(run: HostRun): Promise<ProgramCommand> {
   const { host, dirs, tmp, settings, programs, args, memoryMiB, gpus = [] } = run
   const [program] = programs
   const env = { ...environment(programs), ...dirs.env }
-  const needs = programs.flatMap(program => program.needs)
+  const needs = [...new Set(programs.flatMap(program => program.needs))]
   // a data directory may be next to the program, for example in /opt
   const realPaths = run.hidden.filter(path => existsSync(path)).map(path => realpathSync(path))
   const hidden = [
@@ -122,7 +132,7 @@ async function inNamespaces(run: HostRun): Promise<ProgramCommand> {
     ...needs.flatMap(need => sandboxPathsUnder(need, realPaths))
   ]
   // outermost first, because later mounts cover earlier ones
-  const shownAndHidden = [...needs.map(path => ['--ro-bind', path, path]), ...hidden.map(path => ['--tmpfs', path])]
+  const shownAndHidden = [...needs.map(path => needArgs(path, needs)), ...hidden.map(path => ['--tmpfs', path])]
     .sort((a, b) => (a.at(-1) ?? '').length - (b.at(-1) ?? '').length)
     .flat()
   const shown = [...SYSTEM_SETTINGS, ...versionedSettings(), ...(host.network === 'none' ? [] : NETWORK_SETTINGS)]

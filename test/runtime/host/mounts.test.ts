@@ -1,4 +1,4 @@
-import { chmod, symlink } from 'node:fs/promises'
+import { chmod, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterEach, describe, expect, onTestFinished, test, vi } from 'vitest'
 import { createHostExecutor } from '../../../src/runtime/host/host-executor.ts'
@@ -34,6 +34,13 @@ describe.runIf(process.platform === 'linux')('an app that requires a host progra
       await executor.close()
     }
   }
+
+  test('finds its libraries when PATH holds only a symlink to it', async () => {
+    const dir = await machine('conda', 'home/bin/private')
+    await writeFile(join(dir, 'conda/bin/greet'), '#!/bin/sh\nls "$(dirname "$(readlink -f "$0")")/../lib"\n')
+    await symlink('../../conda/bin/greet', join(dir, 'home/bin/greet'))
+    expect(await seenIn(dir, 'home/bin')).toEqual(['part', 'conda/lib/part'])
+  })
 
   test.each([
     ['disk', 'disk/.ssh/id', 'home/bin'],
