@@ -304,7 +304,9 @@ export interface WorkerTally {
   differed: number
   /** failures of the app */
   failed: number
-  /** why the app failed on a chunk that another worker then ran */
+  /** hosts that have a result for a chunk on which it failed */
+  contradictedBy?: Set<string>
+  /** why the app failed on a chunk that others can run */
   failsAlone?: Reason
 }
 

@@ -78,7 +78,8 @@ it('rejects forged results for chunks that crash the sandbox', () => {
 it('does not redraw a failing audit until it reaches an accomplice', () => {
   const net = tenHosts(3, ATTACKER, [])
   failAtHonest(net, {})
-  expect(run(net, 150).state).toBe('COMPLETED')
+  const { state, failed, excluded } = run(net, 150)
+  expect({ state, failed, excluded }).toEqual({ state: 'COMPLETED', failed: 100, excluded: undefined })
   expect(penalizedHosts(net).sort()).toEqual(['host x0', 'host x1', 'host x2'])
 })
 
@@ -123,7 +124,13 @@ it('penalizes nobody if the app fails on the coordinator and three of ten hosts'
 })
 
 it('penalizes nobody if a reference run fails after a restart, before workers reconnect', () => {
-  const net = tenHosts(3, { failsWith: 'app' }, ['wasm'])
+  const net = tenHosts(3, {}, ['wasm'])
+  // Hosts that failed first runs too would be excluded before they get a check.
+  const tell = net.onWorker.bind(net)
+  net.onWorker = (name, event) => {
+    const fails = name.startsWith('x') && event.kind === 'task-done' && Number(event.key.split('/')[3]) > 1
+    tell(name, fails ? { ...event, result: failure('app') } : event)
+  }
   const hear = net.onCoordinator.bind(net)
   let wasRestarted = false
   net.onCoordinator = event => {

@@ -118,6 +118,16 @@ describe('a machine that alone fails an app', () => {
     net.run(600_000, () => record.state === 'COMPLETED' || net.worker('x').attempts.size > 0)
     expect(record).toMatchObject({ state: 'COMPLETED', strikes: 0 })
   })
+
+  it('is not assumed on the word of hosts that might all collude', () => {
+    const failing = { ...ofKind('new'), failsWith: 'app' } as const
+    const slow = { ...failing, taskMs: 5000 }
+    const { net, codes } = pool({ a: failing, b: slow, c: slow, x: { ...ofKind('new'), lies: true } }, [])
+    proveAll(net)
+    net.submit(simulatedJob(ID, { replicas: undefined, allowPartial: true }, 100_000_000_000n), 40)
+    net.run(20_000)
+    expect(['a', 'b', 'c'].flatMap(codes)).toEqual([])
+  })
 })
 
 describe('proven volunteers', () => {

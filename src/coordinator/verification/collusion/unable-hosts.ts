@@ -123,7 +123,7 @@ export function isRefuted(state: CoordinatorState, job: Job, chunk: Chunk): bool
 }
 
 /** Uses the peak host count, since attackers reconnect first after an outage. */
-function maxColluders(state: CoordinatorState, job: Job, chunk: Chunk): number {
+export function maxColluders(state: CoordinatorState, job: Job, chunk: Chunk): number {
   return COALITION * Math.max(hostsFor(state, job, chunk).size, job.record.mostHosts ?? 0)
 }
 

@@ -1,6 +1,6 @@
 import { reason, type Reason } from '../../../model/reasons.ts'
 import { withExclusion } from '../../../verification/worker-reputation.ts'
-import { attemptsIn } from '../../attempt.ts'
+import { attemptsIn, hostOf } from '../../attempt.ts'
 import { type AttemptContext, type Chunk, chunksAt, type Job } from '../../job-state.ts'
 import { endAttempt } from '../../scheduling/attempts.ts'
 import { recordExclusionReason } from '../../scheduling/explanations.ts'
@@ -13,6 +13,8 @@ import { reputationOf } from '../trust.ts'
 import { machineNameOf } from './differences.ts'
 import type { Excuse } from './honest-differences.ts'
 import { removeBidder } from '../../../market/auction.ts'
+import { isAuthoritative } from '../attempt-policy.ts'
+import { maxColluders } from '../collusion/unable-hosts.ts'
 
 const MAX_LISTED_EXCLUSIONS = 8
 /** Its owner may repair the machine. */
@@ -38,11 +40,19 @@ export function noteAppFailure(turn: Turn, { job, attempt: { worker } }: Attempt
   excludeIfAlone(turn, job, worker)
 }
 
-/** A credible worker has a result for the chunk, so the app's failures on it were due to their machines. */
+/**
+ * The chunk has a result. A failure on it is blamed on the machine only on the word of a trusted one, or of more hosts
+ * than can collude. Forgers could otherwise remove the honest verifiers wherever the app really fails.
+ */
 export function noteRunnable(turn: Turn, job: Job, chunk: Chunk): void {
   for (const { worker, reason: why } of chunk.appFailures.length === 0 ? [] : attemptsIn(chunk, 'FAILED')) {
     if (!chunk.appFailures.includes(worker) || worker === turn.state.self) continue
-    tallyOf(job, worker).failsAlone = why
+    const tally = tallyOf(job, worker)
+    const finished = attemptsIn(chunk, 'COMMITTED', 'REVEALED', 'VERIFIED')
+    const hosts = (tally.contradictedBy ??= new Set())
+    for (const attempt of finished) hosts.add(hostOf(attempt))
+    if (!finished.some(isAuthoritative) && hosts.size <= maxColluders(turn.state, job, chunk)) continue
+    tally.failsAlone = why
     excludeIfAlone(turn, job, worker)
   }
 }
