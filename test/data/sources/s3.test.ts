@@ -10,7 +10,7 @@ import { type Bucket, bucketStore } from '../../../src/data/sources/bucket.ts'
 import { resolveRemoteLocation } from '../../../src/data/sources/locations.ts'
 import { openConnections } from '../../../src/network/network-guard.ts'
 import { openRemoteStore } from '../../../src/data/sources/remote-stores.ts'
-import { deadline } from '../../../src/util/deadline.ts'
+import { deadline, expectManyListeners } from '../../../src/util/deadline.ts'
 import { streamOf } from '../../support/bytes.ts'
 import { SLOW } from '../../support/full.ts'
 import { heapBytes } from '../../support/memory.ts'
@@ -267,6 +267,7 @@ it('releases an aborted write while the service holds many connections', async (
   const requests = (): number => [httpAgent.sockets, httpAgent.requests].flatMap(Object.values).flat().length
   const [end, stop] = [new AbortController(), new AbortController()]
   onTestFinished(() => end.abort())
+  expectManyListeners(end.signal)
   for (let i = 0; i < 32; i++) store.list(end.signal).catch(() => undefined)
   await vi.waitFor(() => expect(held).toBe(32))
   const written = store.write('a', streamOf(Buffer.alloc(2 ** 20)), 2 ** 20, stop.signal)
