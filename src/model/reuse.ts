@@ -1,10 +1,9 @@
-import type { Manifest } from './block.ts'
 import { counted } from './labels.ts'
 
 /** Why a chunk runs although its job reuses the results of another. */
 export const REUSE_OBSTACLES = {
   INPUT_CHANGED: 'the input is new or has changed',
-  POSITION_CHANGED: 'the number of the chunk or the count has changed, and the app does not declare "ignores_position"',
+  POSITION_CHANGED: 'the number of the chunk or the count has changed, and the app sees both (see "ignores_position")',
   APP_CHANGED: 'the app or its image has changed',
   PARAMS_CHANGED: "the app's parameters have changed",
   SEED_CHANGED: 'the seed has changed',
@@ -34,9 +33,4 @@ export function reuseLines({ job, chunks, notReused = {} }: ReuseView): readonly
     ([code, count]) => `${counted(count, 'chunk')} not reused: ${REUSE_OBSTACLES[code as ReuseObstacle]}`
   )
   return [`${counted(chunks, 'result')} reused from job ${job}`, ...reasons]
-}
-
-/** Whether the app gets no chunk number or count, so that a result holds wherever its chunk is in a job. */
-export function ignoresPosition(manifest: Manifest): boolean {
-  return manifest.ignores_position === true
 }

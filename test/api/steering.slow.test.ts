@@ -91,9 +91,19 @@ it('hides the position from an app that ignores it, and reuses its results where
   const second = await ada.run({ reuse: first.id, input: rows('x b y a a') })
   expect(await outputOf(second)).toEqual([expect.any(String), b, expect.any(String), a, a])
   expect(await second.status()).toMatchObject({ executions: 2 })
-  const copies = { app: movable, partitioner: 'replicate', params: { partitioner: { n: 2 } } }
-  await expect(ada.run(copies)).rejects.toMatchObject({ code: 'NS_E_CONFIG' })
 })
+
+it.each(['open', 'local'] as const)(
+  'gives each copy of replicate its position and seed, with trust %s',
+  async trust => {
+    const copies = { partitioner: 'replicate', params: { partitioner: { n: 2 } } }
+    const seen = (await outputOf(await run('a', { app: movable, ...copies, config: { trust } }))).map(row =>
+      row.split(' ')
+    )
+    expect(seen.map(row => row.slice(0, 3).join(' '))).toEqual(['a 0 2', 'a 1 2'])
+    expect(seen[0]?.[3]).not.toBe(seen[1]?.[3])
+  }
+)
 
 it('repeats CHUNK_SEED for a seed, also in a reference run, but not the seed of the audits', async () => {
   const jobs = [

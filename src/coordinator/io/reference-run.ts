@@ -20,7 +20,7 @@ import type { Job, JobRecord } from '../job-state.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { fetchFiles } from './result-files.ts'
 import { type BlockRun, runBlock } from './run-block.ts'
-import { ignoresPosition } from '../../model/reuse.ts'
+import { ignoresPosition } from '../../model/chunk-position.ts'
 import { compareStoredResults } from './compare-results.ts'
 import { pinnedCpus } from '../verification/machine-traits.ts'
 
@@ -173,6 +173,6 @@ export function chunkEnvironment(record: JobRecord, chunk: number, inputHash: st
     chunk,
     chunkCount,
     seed: hex(chunkSeed(record, chunk, inputHash)),
-    ...(ignoresPosition(spec.app.manifest) ? { hidesPosition: true } : {})
+    ...(ignoresPosition(spec) ? { hidesPosition: true } : {})
   }
 }

@@ -1,6 +1,6 @@
 import { NightshiftError } from '../../model/errors.ts'
 import type { JobSpec } from '../../model/job.ts'
-import { ignoresPosition, type ObstacleCounts, type ReuseObstacle, type ReuseView } from '../../model/reuse.ts'
+import type { ObstacleCounts, ReuseObstacle, ReuseView } from '../../model/reuse.ts'
 import type { Store } from '../../model/services.ts'
 import { jobEnded } from '../../model/states.ts'
 import { countsOf } from '../../util/counts.ts'
@@ -13,6 +13,7 @@ import type { CoordinatorState } from '../state.ts'
 import { CHUNKS, RESULTS } from '../tables.ts'
 import type { StepContent } from './content/job-locks.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
+import { ignoresPosition } from '../../model/chunk-position.ts'
 
 /** @throws NS_E_JOB_UNKNOWN, or NS_E_JOB_STATE while the job runs, as its results can still be revoked */
 function endedJob({ jobs }: CoordinatorState, user: string, id: string): JobRecord {
@@ -50,7 +51,7 @@ export async function matchResults(job: Job, inputs: readonly string[], matching
   const earlier = endedJob(state, user, spec.reuse?.job ?? '')
   const { id, endedAt } = earlier
   const rules = new ReuseRules(state, job, earlier, now)
-  const isMovable = ignoresPosition(spec.app.manifest)
+  const isMovable = ignoresPosition(spec)
   const keyOf = (input: string, index: number, count: number): string =>
     isMovable ? input : `${input} ${index} ${count}`
   const wanted = new Map<string, { readonly indexes: number[]; obstacle?: ReuseObstacle }>()

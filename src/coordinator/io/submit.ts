@@ -29,7 +29,6 @@ import type { BlobRef } from '../../model/services.ts'
 import type { SettingsUpdate } from '../events.ts'
 import { maxPriceOf, specWithSettings } from '../job-settings.ts'
 import { resolveReuse } from './reuse.ts'
-import { ignoresPosition } from '../../model/reuse.ts'
 
 /** The submitting user; default: the coordinator's owner. */
 export interface Submitter {
@@ -80,7 +79,6 @@ export async function resolveJobRequest(
     assembler: await engineParams(spec.assembler, 'assembler', request.params.assembler, user)
   }
   checkResultChecker(io, spec)
-  checkCopies(spec)
   await checkSecrets(io, spec, user)
   await checkSource(io, spec)
   const { config } = request
@@ -150,7 +148,6 @@ export async function resolveReplacementApp(
   const images = await resolveImages(io, [app], user)
   const updated = { ...spec, app, params: { ...spec.params, app: params }, images: { ...spec.images, ...images } }
   checkResultChecker(io, updated)
-  checkCopies(updated)
   await checkSecrets(io, updated, user)
   checkPlatforms(io, updated, user)
   const found = { app, params, ...(images === undefined ? {} : { images }) }
@@ -333,14 +330,6 @@ function checkResultChecker(io: CoordinatorIo, { app, config }: JobSpec): void {
         'submit to a coordinator that has it, or with --trust private, for workers allowed by "coordinator --trust"'
     }
   )
-}
-
-/** Copies of one input differ only in their position. Without it they would all be the same sample. */
-function checkCopies({ app: { manifest }, partitioner }: JobSpec): void {
-  if (!ignoresPosition(manifest) || !('builtin' in partitioner) || partitioner.builtin !== 'replicate') return
-  throw new NightshiftError('NS_E_CONFIG', `${manifest.name} cannot tell the copies of "replicate" apart`, {
-    remedy: 'take "ignores_position" out of its manifest.json, or number the samples with the partitioner "params"'
-  })
 }
 
 /**

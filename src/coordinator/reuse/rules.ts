@@ -2,7 +2,7 @@
 // strictly as the new job asks, and nothing has come to light since about the hosts that gave it.
 import { permissionsRequestedBy, usesBuiltinComparator } from '../../model/block.ts'
 import type { JobSpec } from '../../model/job.ts'
-import { ignoresPosition, type ReuseObstacle } from '../../model/reuse.ts'
+import type { ReuseObstacle } from '../../model/reuse.ts'
 import { CERTAIN } from '../../verification/credibility.ts'
 import { hostName, isPenalizedFor } from '../../verification/worker-reputation.ts'
 import { attemptsIn, hostOf } from '../attempt.ts'
@@ -16,6 +16,7 @@ import { hasUnverifiableResults } from '../verification/pipeline/summary.ts'
 import { fixedReplicas } from '../verification/policy.ts'
 import { accuserIn, isStruck, passesFor, reputationOf } from '../verification/trust.ts'
 import { pick } from '../../util/pick.ts'
+import { ignoresPosition } from '../../model/chunk-position.ts'
 
 type Result = Omit<ReusedResult, 'index' | 'files'>
 
@@ -112,7 +113,7 @@ function programOf(spec: JobSpec): string {
   const { bundleKey: _key, limits: _limits, params: _params, container, ...task } = taskOf(spec, 0)
   const { manifest } = spec.app
   const image = container?.image.config.sha256
-  return JSON.stringify([task, { ...container, image }, ignoresPosition(manifest), manifest.device_requirements.gpu])
+  return JSON.stringify([task, { ...container, image }, ignoresPosition(spec), manifest.device_requirements.gpu])
 }
 
 function comparesAsStrictly(before: JobSpec, spec: JobSpec): boolean {

@@ -30,7 +30,7 @@ import { poolFact } from './pool-scans.ts'
 import { grantCheckpoints } from '../checkpoints.ts'
 import { currentRevision } from './task.ts'
 import { chunkSeed } from './chunk-seed.ts'
-import { ignoresPosition } from '../../model/reuse.ts'
+import { ignoresPosition } from '../../model/chunk-position.ts'
 import { machineTraits, pinnedCpus } from '../verification/machine-traits.ts'
 
 /** A job that could lease chunks in this turn. */
@@ -202,7 +202,7 @@ export function lease(
       input: refToWire(chunk.input),
       ...terms,
       chunkSeed: chunkSeed(job.record, chunk.index, chunk.input.sha256),
-      ...(ignoresPosition(job.record.spec.app.manifest) ? { hidesPosition: true } : {}),
+      ...(ignoresPosition(job.record.spec) ? { hidesPosition: true } : {}),
       lotHash: lotHash(auditSecretOf(job.record.seed, id)),
       ...(isFastPath && isWarmApp(job.record.spec.app.manifest) ? { warm: true } : {}),
       mayPause: true,

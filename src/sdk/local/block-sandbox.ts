@@ -40,7 +40,7 @@ import { confirmUnsandboxed } from '../approval/unsandboxed.ts'
 import { saveBelow } from '../results/result-directory.ts'
 import { MIB } from '../../model/units.ts'
 import { runWithCheckpoints } from '../../runtime/checkpoints/checkpointed-run.ts'
-import { ignoresPosition } from '../../model/reuse.ts'
+import { ignoresPosition } from '../../model/chunk-position.ts'
 import type { MachineVariant } from './machine-variants.ts'
 
 /** One run of a block. */
@@ -92,7 +92,6 @@ export async function openBlockSandbox(
   { allowWasm, timeoutS, memoryMiB, allowProcessIsolation, images }: SandboxOptions
 ): Promise<BlockSandbox> {
   const { block } = blockDir
-  const kind = block.manifest.type
   const platform = choosePlatform(block.manifest, allowWasm, why =>
     frontend.say(`${block.manifest.name} runs in a container: ${why}`)
   )
@@ -110,7 +109,7 @@ export async function openBlockSandbox(
     const outcome = await runner.run(
       {
         ...given,
-        chunk: { ...(given.chunk ?? testChunk(kind)), params },
+        chunk: { ...(given.chunk ?? testChunk(block)), params },
         collect: async file => {
           await saveBelow(file, given.out)
           files.push({ path: file.path, size: file.size })
@@ -173,14 +172,7 @@ export async function openBlockRunner(
         bundleKey: block.hash,
         input: { directory: IO_DIRECTORIES[kind].input, files: given.input },
         output: IO_DIRECTORIES[kind].output,
-        env: {
-          ...blockEnvironment({
-            ...given.chunk,
-            kind,
-            hidesPosition: kind === 'app' && ignoresPosition(block.manifest)
-          }),
-          ...given.variant?.env
-        },
+        env: { ...blockEnvironment({ ...given.chunk, kind }), ...given.variant?.env },
         extraInputs: given.extraInputs,
         isWarm: given.isWarm,
         cpus: given.variant?.cpus,
@@ -200,9 +192,10 @@ export async function openBlockRunner(
   }
 }
 
-function testChunk(kind: BlockKind): NonNullable<SandboxRun['chunk']> {
+function testChunk(block: Block): NonNullable<SandboxRun['chunk']> {
   const ids = { jobId: 'j-test', taskId: 't-test' }
-  return kind === 'app' ? { ...ids, chunk: 0, chunkCount: 1, seed: '0'.repeat(64) } : ids
+  if (block.manifest.type !== 'app') return ids
+  return { ...ids, chunk: 0, chunkCount: 1, seed: '0'.repeat(64), hidesPosition: ignoresPosition({ app: block }) }
 }
 
 interface OpenExecutor {

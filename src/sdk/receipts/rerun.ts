@@ -29,6 +29,7 @@ import { importedImagesIfAvailable } from '../imported-images.ts'
 import { approveOnce } from '../approval/approve.ts'
 import { networkCapabilities } from '../approval/capabilities.ts'
 import { hex } from '../../util/hex.ts'
+import { ignoresPosition } from '../../model/chunk-position.ts'
 
 /** Where to find a job's app and input for a rerun. */
 export interface RerunSources {
@@ -315,7 +316,8 @@ async function openRunner(
         taskId: chunkTaskId({ jobId, chunk }),
         chunk,
         chunkCount: statement.chunks,
-        seed
+        seed,
+        hidesPosition: ignoresPosition(recipe)
       },
       collect: async file => {
         files.push({ path: file.path, size: file.size, sha256: await sha256Of(file.data) })

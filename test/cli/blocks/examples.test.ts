@@ -9,7 +9,6 @@ import { readRecipe } from '../../../src/runtime/images/recipes/recipe.ts'
 import { folder } from '../../support/folder.ts'
 import { captureStream } from '../../support/heard.ts'
 import { TERMINAL } from '../../../src/cli/terminal.ts'
-import { ignoresPosition } from '../../../src/model/reuse.ts'
 
 const { signal } = new AbortController()
 
@@ -17,13 +16,11 @@ describe('the examples', () => {
   it('are valid apps with a template, a README and any image recipe they need', async () => {
     const examples = await allExamples()
     expect(examples.length).toBeGreaterThanOrEqual(14)
-    for (const { name, dir, cases = {} } of examples) {
+    for (const { name, dir } of examples) {
       const { block, template } = await readBlock(dir, 'app')
       expect(block.manifest.name).toBe(name)
       expect(template?.app).toBe(name)
       expect(await readFile(join(dir, 'README.md'), 'utf8')).toContain(`nightshift example run ${name}`)
-      const partitioners = [template, ...Object.values(cases)].map(job => job?.partitioner)
-      if (ignoresPosition(block.manifest)) expect(partitioners, name).not.toContain('replicate')
       if (block.manifest.platform === 'docker') expect(await readRecipe(dir)).toBeDefined()
     }
   })

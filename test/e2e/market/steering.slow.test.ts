@@ -10,7 +10,7 @@ const MANIFEST = { name: 'wait', version: '1.0', platform: 'python-wasm', ignore
 const APP = `import os, time
 name, seconds = open(os.environ["TASK_DIR"] + "/data.bin").read().split()
 time.sleep(float(seconds))
-open(os.environ["TASK_RESULTS_DIR"] + "/row", "w").write(f"{name} {os.environ['CHUNK_SEED']}\\n")
+open(os.environ["TASK_RESULTS_DIR"] + "/row", "w").write(f"{name} {os.environ['CHUNK_SEED']} {os.environ['TASK_ID']}\\n")
 `
 const DATA = "--data 'the lab'"
 const RUN =
