@@ -7,8 +7,10 @@ export const failureReporter: Reporter = {
       ...[file, ...file.children.allSuites()].flatMap(suite => suite.errors()),
       ...[...file.children.allTests('failed')].flatMap(test => test.result().errors ?? [])
     ]
-    for (const { stack, message, diff } of errors) {
-      const frames = (stack ?? message).split('\n').filter(line => !line.includes('node_modules'))
+    for (const { stack = '', message, diff } of errors) {
+      // the stack of a timeout lacks its message
+      const text = stack.includes(message) ? stack : `${message}\n${stack}`
+      const frames = text.split('\n').filter(line => !line.includes('node_modules'))
       console.error([`ERROR in ${file.relativeModuleId}`, ...frames, typeof diff === 'string' ? diff : ''].join('\n'))
     }
   }
