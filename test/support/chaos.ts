@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import type { ChaosReport, ChaosVerdict, WorkerRow } from '../../src/cluster/chaos/report.ts'
-import { HASHER } from './hasher.ts'
+import { HASHER, hasherInput } from './hasher.ts'
 import { compileWat } from './wasm.ts'
 
 const MAIN = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
@@ -52,10 +52,7 @@ export async function chaosRig(): Promise<ChaosRig> {
     spawn(process.execPath, [MAIN, 'cluster', 'chaos', ...args], { cwd: dir, env, stdio: ['ignore', 'pipe', 'pipe'] })
   const job = async (chunks: number): Promise<readonly string[]> => {
     const input = join(dir, 'input.bin')
-    await writeFile(
-      input,
-      Buffer.from(Array.from({ length: chunks * CHUNK_BYTES }, (_, i) => (i * 31 + (i >> 8)) & 0xff))
-    )
+    await writeFile(input, hasherInput(chunks * CHUNK_BYTES))
     return [
       '--app',
       app,

@@ -61,7 +61,12 @@ export function reference(chunk: Uint8Array): Buffer {
 }
 
 export const CHUNK = 1000
-export const INPUT = Buffer.from(Array.from({ length: 40 * CHUNK }, (_, i) => (i * 31 + (i >> 8)) & 0xff))
+export const INPUT = hasherInput(40 * CHUNK)
 export const EXPECTED = Buffer.concat(
   Array.from({ length: 40 }, (_, i) => reference(INPUT.subarray(i * CHUNK, (i + 1) * CHUNK)))
 )
+
+export function hasherInput(bytes: number): Buffer {
+  const pattern = Uint8Array.from({ length: 2 ** 16 }, (_, i) => i * 31 + (i >> 8))
+  return Buffer.alloc(bytes, pattern)
+}
