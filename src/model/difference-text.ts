@@ -1,4 +1,4 @@
-import type { Difference } from './comparison.ts'
+import type { AcceptedDifference, Difference } from './comparison.ts'
 
 // Apart from the schemas, so that the dashboard can import it.
 
@@ -8,4 +8,9 @@ export function describeDifference(difference: Difference | undefined): string {
   const where = [file, place].filter(part => part !== '').join(', ')
   if (expected === '' && actual === '') return where
   return `${where}: ${expected} versus ${actual}${psnr === undefined ? '' : ` (${psnr.toFixed(1)} dB)`}`
+}
+
+export function describeAccepted({ file, place, expected, actual, psnr, size }: AcceptedDifference): string {
+  const measure = psnr === undefined ? `relative size ${size.toExponential(1)}` : `${psnr.toFixed(1)} dB`
+  return `${file}, ${place}: ${expected} versus ${actual} (${measure})`
 }

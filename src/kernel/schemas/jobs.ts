@@ -50,7 +50,10 @@ const difference = optional(
     actual: text,
     tolerance: optional(number),
     psnr: optional(number),
-    missing: optional(oneOf('ffmpeg', 'tables'))
+    missing: optional(oneOf('ffmpeg', 'tables')),
+    unreadable: optional(oneOf('expected', 'actual', 'both')),
+    format: optional(text),
+    noise: optional(list(object({ column: optional(text), relative: optional(number), absolute: optional(number) })))
   })
 )
 

@@ -1,0 +1,91 @@
+import type { Closeness, CompareRule, CompareRules, Difference, Noise } from './comparison.ts'
+import { throughCommandOf } from './through-commands.ts'
+
+/** Other chunks will differ by more than the few that were seen. */
+const MARGIN = { relative: 10, absolute: 100, decibels: 3 } as const
+/** Looser rules would verify nothing. */
+const MAX_RELATIVE = 0.5
+const MIN_PSNR = 6
+
+export interface ProposedRule {
+  readonly glob: string
+  readonly rule: CompareRule
+}
+
+/**
+ * The narrowest rule that accepts this kind of difference in all chunks of a job. An empty rule selects the default
+ * comparison, for a job that demanded equal bytes.
+ */
+export function proposedRule(difference: Difference): ProposedRule | undefined {
+  const rule = difference.file === '' ? undefined : ruleFor(difference)
+  return rule && { glob: globOf(difference.file), rule }
+}
+
+/** Adds a rule for each difference to `rules`. Undefined if no rule accepts one of them. */
+export function withProposedRules(rules: CompareRules, differences: readonly Difference[]): CompareRules | undefined {
+  let all = rules
+  for (const difference of differences) {
+    const proposed = proposedRule(difference)
+    if (proposed === undefined) return undefined
+    all = { ...all, [proposed.glob]: widened(all[proposed.glob] ?? {}, proposed.rule) }
+  }
+  return all
+}
+
+/** Names and directories differ between chunks, so only the extension counts. */
+export function globOf(file: string): string {
+  const escaped = (text: string): string => text.replaceAll(/[*?[{\\]/g, '\\$&')
+  const name = file.slice(file.lastIndexOf('/') + 1)
+  const [extension] = /(?<=.)\.([a-z][a-z\d]{0,4}\.(gz|xz|zst|bz2)|[a-z][a-z\d]*)$/i.exec(name) ?? []
+  return extension === undefined ? escaped(name).replaceAll(/\d+/g, '*') : `*${extension}`
+}
+
+function ruleFor({ format, noise, psnr }: Difference): CompareRule | undefined {
+  const through = format === undefined ? undefined : throughCommandOf(format)
+  if (noise !== undefined) {
+    const rule = ruleForNoise(noise)
+    return rule && through !== undefined ? { through, ...rule } : rule
+  }
+  if (through !== undefined) return { through }
+  const lowered = Math.min(Math.floor(psnr ?? 0) - MARGIN.decibels, 200)
+  return lowered >= MIN_PSNR ? { psnr: lowered } : undefined
+}
+
+/** Undefined if the noise is as large as the numbers. */
+export function ruleForNoise(noise: readonly Noise[]): CompareRule | undefined {
+  let rule: CompareRule = {}
+  for (const { column, relative = 0, absolute = 0 } of noise) {
+    if (2 * relative > MAX_RELATIVE) return undefined
+    const closeness = {
+      ...(relative > 0 ? { relative: Math.min(roundUp(MARGIN.relative * relative), MAX_RELATIVE) } : {}),
+      ...(absolute > 0 ? { absolute: roundUp((relative > 0 ? MARGIN.relative : MARGIN.absolute) * absolute) } : {})
+    }
+    rule = widened(rule, column === undefined ? closeness : { columns: { [column]: closeness } })
+  }
+  return rule
+}
+
+/** The next of 1, 2, 5, 10 and so on. */
+function roundUp(value: number): number {
+  const exponent = Math.floor(Math.log10(value))
+  return [1, 2, 5, 10].map(digits => Number(`${digits}e${exponent}`)).find(round => round >= value) ?? value
+}
+
+/** A rule that accepts what either accepts. */
+export function widened(old: CompareRule, added: CompareRule): CompareRule {
+  const columns = new Map(Object.entries(old.columns ?? {}))
+  for (const [name, closeness] of Object.entries(added.columns ?? {}))
+    columns.set(name, looser(columns.get(name) ?? {}, closeness))
+  return {
+    ...old,
+    ...added,
+    ...looser(old, added),
+    ...(old.psnr === undefined ? {} : { psnr: Math.min(old.psnr, added.psnr ?? Infinity) }),
+    ...(columns.size === 0 ? {} : { columns: Object.fromEntries(columns) })
+  }
+}
+
+function looser(a: Closeness, b: Closeness): Closeness {
+  const keys = (['relative', 'absolute'] as const).filter(key => (a[key] ?? b[key]) !== undefined)
+  return Object.fromEntries(keys.map(key => [key, Math.max(a[key] ?? 0, b[key] ?? 0)]))
+}
