@@ -174,13 +174,16 @@ async function install(part: EnginePart, command: CommandOptions): Promise<void>
 
 async function createLike(name: string, dir: string, command: NewCommand): Promise<void> {
   const { copyExample, findExample } = await import('../../sdk/examples/catalog.ts')
-  await copyExample(TERMINAL, await findExample(name), dir, new AbortController().signal)
+  const dropped = await copyExample(TERMINAL, await findExample(name), dir, new AbortController().signal)
   await recordApproval(dir)
   const { block } = await readBlock(dir)
   printResult(
     command.output,
     { name: block.manifest.name, dir, like: name },
     `made ${dir} like the example ${name}; its README.md says what it takes`,
+    dropped.length > 0 &&
+      `left off, as they describe the example's script: ${dropped.join(', ')}; ` +
+        'set them in manifest.json if they hold for yours (docs/apps.md)',
     `next: nightshift job run --app ${dir} --input FILES --out result --local-cluster 2`
   )
 }

@@ -215,13 +215,16 @@ async function populateDir(frontend: Frontend, example: Example, place: string, 
   }
 }
 
-/** Copies an example's app and engines to a new directory, and names the app after it. */
+/**
+ * Copies an example's app and engines to a new directory, and names the app after it.
+ * @returns the settings of its manifest that were not taken over
+ */
 export async function copyExample(
   frontend: Frontend,
   example: Example,
   to: string,
   signal: AbortSignal
-): Promise<void> {
+): Promise<readonly string[]> {
   if (existsSync(to))
     throw new NightshiftError('NS_E_USAGE', `${to} exists already; nothing was written`, {
       remedy: 'choose another name, or remove it first'
@@ -240,8 +243,10 @@ export async function copyExample(
         exampleDir
       )
     await renameBlocks(exampleDir, basename(dir))
+    const dropped = await dropCodeClaims(join(exampleDir, 'manifest.json'))
     for (const file of await filesBelow(exampleDir))
       await addFile(join(to, relative(exampleDir, file)), await readFile(file))
+    return dropped
   } finally {
     await rm(work, { recursive: true, force: true })
   }
@@ -266,10 +271,21 @@ async function renameBlocks(dir: string, old: string): Promise<void> {
   await writeJson(file, { ...template, id: `${name}-template`, app: name })
 }
 
-/** The manifest fields that renaming touches. */
+/** Removes the settings that describe the example's script, which the user will replace. Returns their names. */
+async function dropCodeClaims(file: string): Promise<readonly string[]> {
+  const { ignores_position, ...manifest } = JSON.parse(await readFile(file, 'utf8')) as Manifest
+  const { warm, checkpoint, ...config } = manifest.platform_config ?? {}
+  // `false` keeps the module that the script imports
+  const kept = warm === undefined ? config : { ...config, warm: false }
+  await writeJson(file, { ...manifest, platform_config: manifest.platform_config && kept })
+  return Object.entries({ ignores_position, warm, checkpoint }).flatMap(([name, value]) => (value ? name : []))
+}
+
+/** The manifest fields that a copy changes. */
 interface Manifest {
   readonly name: string
-  readonly platform_config?: { readonly container?: string }
+  readonly ignores_position?: boolean
+  readonly platform_config?: { readonly container?: string; readonly warm?: boolean; readonly checkpoint?: unknown }
 }
 
 async function writeJson(file: string, value: object): Promise<void> {

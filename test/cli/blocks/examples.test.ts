@@ -82,4 +82,15 @@ describe('the examples', () => {
     })
     await expect(copyExample(TERMINAL, await findExample('genomics'), to, signal)).rejects.toThrow('exists already')
   })
+
+  it.each([
+    ['mathematics', ['ignores_position']],
+    ['simulation', ['ignores_position', 'checkpoint']],
+    ['feature-extraction', ['ignores_position', 'warm']]
+  ])('are copied without the settings that describe their script: %s', async (name, dropped) => {
+    const to = join(await folder(), 'mine')
+    expect(await copyExample(TERMINAL, await findExample(name), to, signal)).toEqual(dropped)
+    const { ignores_position, platform_config } = (await readBlock(to, 'app')).block.manifest
+    expect([ignores_position, platform_config.warm, platform_config.checkpoint]).not.toContain(true)
+  })
 })
