@@ -117,6 +117,11 @@ export function resultQuotaFailure(what: ExceededQuota, limits: Limits): Failure
       'OUTPUT_EXCEEDED',
       'wrote more into CHECKPOINT_DIR than this machine has room for, or made it unreadable'
     )
+  if (what === 'volume')
+    return appFailure(
+      'OUTPUT_EXCEEDED',
+      "wrote more than half of its memory limit into the image's volumes and home, or made them unreadable"
+    )
   if (what === 'hidden') return outputInvalidFailure('wrote into directories that are unreadable or nested too deeply')
   return what === 'bytes' ? outputBytesFailure(limits) : outputFilesFailure(limits)
 }
@@ -146,4 +151,4 @@ function size(bytes: number): string {
 }
 
 /** The exceeded quota. `disk`: the node's disk is low. `hidden`: the app prevents the area from being measured. */
-export type ExceededQuota = 'bytes' | 'files' | 'disk' | 'hidden' | 'checkpoint' | CacheOverflow
+export type ExceededQuota = 'bytes' | 'files' | 'disk' | 'hidden' | 'checkpoint' | 'volume' | CacheOverflow

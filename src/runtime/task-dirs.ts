@@ -6,7 +6,7 @@ import { NightshiftError } from '../model/errors.ts'
 import { countImpliedDirs, totalSize } from '../model/files.ts'
 import { LIMITS } from '../model/limits.ts'
 import { pathProblem } from '../model/paths.ts'
-import { type InputFile, readContent, type Task, type WritableArea } from '../model/task.ts'
+import { type InputFile, readContent, type Task, type Variables, type WritableArea } from '../model/task.ts'
 import { isDiskLow, RESERVE_BYTES } from '../fs/disk-reserve.ts'
 import { removeDirectory } from '../fs/remove-tree.ts'
 import { diskFull, TaskFailure } from './failures.ts'
@@ -38,12 +38,14 @@ interface DirServices {
   readonly copies?: boolean
   /** maps a user cache's path to one that the sandbox user can traverse */
   readonly cachePath?: (path: string) => string
+  /** the variables of a container's image */
+  readonly imageEnv?: Variables | undefined
 }
 
 /** Creates a task's directories: read-only app, input and extra files, and a writable output. */
 export async function createTaskDirs(
   task: Task,
-  { inputs, apps, areas, copies, cachePath = path => path }: DirServices,
+  { inputs, apps, areas, copies, cachePath = path => path, imageEnv }: DirServices,
   signal: AbortSignal
 ): Promise<TaskDirs> {
   const dir = join(inputs, randomUUID())
@@ -61,7 +63,7 @@ export async function createTaskDirs(
     await makeTraversableDir(dir)
     const options = { share: copies !== true, signal }
     await placeFiles(join(dir, 'input'), task.input.files, options)
-    const { inputDir, outputDir, extraDirs, env } = taskLayout(task)
+    const { inputDir, outputDir, extraDirs, env } = taskLayout(task, imageEnv)
     for (const { name, files } of extraDirs) await placeFiles(join(dir, name), files, options)
     const cache = await task.userCache?.acquire()
     if (cache !== undefined) undo.push(cache.release)

@@ -1,5 +1,4 @@
-import { extname } from 'node:path/posix'
-import type { InputFile, Task } from '../model/task.ts'
+import type { InputFile, Task, Variables } from '../model/task.ts'
 
 /** The bundle's path in the sandbox, and the working directory. */
 export const APP_DIR = '/app'
@@ -36,18 +35,28 @@ interface ExtraDir {
   readonly files: readonly InputFile[]
 }
 
-export function taskLayout(task: Task): TaskLayout {
+/** @param imageEnv the variables of a container's image, which the layout leaves to it */
+export function taskLayout(task: Task, imageEnv?: Variables): TaskLayout {
   const inputDir = SANDBOX_DIRS[task.input.directory]
   const outputDir = SANDBOX_DIRS[task.output]
   const extraDirs = extraDirsOf(task)
   const threads = task.container === undefined ? ONE_THREAD : threadCounts(task.container.cores)
   // on Node 20, each property added after a leading spread creates a hidden class that is never reused
-  const env: Record<string, string> = { HOME: '/tmp', ...REPRODUCIBLE_ENV, ...threads, ...task.env }
+  const env: Record<string, string> = { HOME: '/tmp', ...REPRODUCIBLE_ENV, ...threads }
+  if (imageEnv !== undefined) for (const name of Object.keys(env)) if (isSetBy(imageEnv, name)) delete env[name]
+  Object.assign(env, task.env)
   env[task.input.directory] = inputDir
   env[task.output] = outputDir
   if (task.checkpointDir !== undefined || task.checkpointMemory !== undefined) env['CHECKPOINT_DIR'] = CHECKPOINT_DIR
   for (const { name, value } of extraDirs) env[name] = value
   return { inputDir, outputDir, extraDirs, env }
+}
+
+/** An image is the same on every machine, so its variables take the place of the defaults. */
+function isSetBy(imageEnv: Variables, name: string): boolean {
+  // it would override all of these
+  if (name === 'LC_ALL') return Object.keys(imageEnv).some(other => other === 'LANG' || other.startsWith('LC_'))
+  return imageEnv[name] !== undefined && !(name === 'PYTHONHASHSEED' && imageEnv[name] === 'random')
 }
 
 /** Bytes of all files that a task is given. */
@@ -108,20 +117,3 @@ export function threadCounts(cores = 1): Record<string, string> {
 }
 
 const ONE_THREAD = threadCounts()
-
-/** Programs to try, in order, by the extension of the entry script. */
-const INTERPRETERS: Readonly<Record<string, readonly string[]>> = {
-  '.py': ['python3', 'python'],
-  '.sh': ['sh'],
-  '.js': ['node'],
-  '.mjs': ['node'],
-  '.rb': ['ruby'],
-  '.pl': ['perl']
-}
-
-/** Commands that run an entry script, best first. The image's own entrypoint is not used. */
-export function entryCommands(entrypoint: string): readonly (readonly string[])[] {
-  const path = `${APP_DIR}/${entrypoint}`
-  const interpreters = INTERPRETERS[extname(entrypoint).toLowerCase()]
-  return interpreters === undefined ? [[path]] : interpreters.map(program => [program, path])
-}

@@ -274,7 +274,7 @@ describe.skipIf(CONTAINER_SKIP_REASON !== undefined)('a container, seen from ins
     )
     expect(outcome.ok).toBe(true)
     expect(log).not.toContain('hijacked')
-    expect(log).toMatch(/^[1-9]\d*\n\/app\n$/)
+    expect(log).toMatch(/^[1-9]\d*\n\/etc\n$/)
     expect([...files]).toEqual([])
     if (HAS_ENGINE) expect((await (await rig.engine()).api.listVolumes()).Volumes ?? []).toEqual([])
   })

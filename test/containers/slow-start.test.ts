@@ -50,8 +50,8 @@ describe.skipIf(CONTAINER_SKIP_REASON !== undefined || !HAS_ENGINE)('an engine t
   })
 
   it('copies no image files into tmpfs mounts', async () => {
-    const folders = ['tmp', 'var/tmp', 'cache/user', 'cache/shared', 'data']
+    const folders = ['tmp', 'var/tmp', 'cache/user', 'cache/shared']
     const files = folders.map(name => ({ name: `${name}/file`, content: '' }))
-    expect(await run(files, `cd /; find ${folders.join(' ')} -type f`, { Volumes: { '/data': {} } })).toBe('')
+    expect(await run(files, `cd /; find ${folders.join(' ')} -type f`)).toBe('')
   })
 })

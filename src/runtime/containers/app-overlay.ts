@@ -33,7 +33,7 @@ type AppTree = Map<string, AppTree>
 /** Mixing two installations of a package would break it. */
 const PACKAGE_DIRECTORY = /\/(node_modules|python-packages|site-packages)\/(@[^/]+\/)?[^@/][^/]*$/
 /** Podman turns a mount into an option string, in which these are metacharacters. */
-const UNMOUNTABLE_NAME = /[,"=:\\\p{Cc}]|\s$/u
+export const UNMOUNTABLE_NAME = /[,"=:\\\p{Cc}]|\s$/u
 
 /** Plans the mounts. Warns in the task's log of each directory of the image that stays hidden. */
 export async function planAppOverlay(

@@ -1,7 +1,7 @@
 import { posix } from 'node:path'
 import type { ContainerCreateOptions } from 'dockerode'
 import { LIMITS } from '../../model/limits.ts'
-import type { ContainerTask, Task } from '../../model/task.ts'
+import type { ContainerTask, Limits, Task } from '../../model/task.ts'
 import { MIB } from '../../model/units.ts'
 import { CORE_LIMIT_BYTES, userCoreLimitBytes, MEMLOCK_KIB, cpuWeight } from '../processes.ts'
 import { fileSizeRlimit } from '../result-area.ts'
@@ -29,8 +29,12 @@ export const DEV_PTS = '/dev/pts'
 /** Maximum tmpfs size. Its files count towards the task's memory. */
 const MAX_TMP_MIB = 4096
 
-/** Size of the tmpfs behind each volume that an image declares. */
-const VOLUME_MIB = 16
+export function tmpBytes({ memoryMiB }: Limits): number {
+  return Math.max(16, Math.min(MAX_TMP_MIB, Math.floor(memoryMiB / 2))) * MIB
+}
+
+/** Size of the tmpfs behind each empty volume. */
+export const VOLUME_MIB = 16
 
 const MAX_VOLUMES = LIMITS.imageVolumes
 
@@ -49,8 +53,10 @@ export interface ContainerPlan {
   readonly cpus?: string | undefined
   /** the engine's immutable image id */
   readonly imageId: string
-  /** directories that the image declares as volumes */
+  /** the image's empty volumes */
   readonly volumes: readonly string[]
+  /** default: the app's directory */
+  readonly workdir?: string
   /** names of the image's own labels */
   readonly imageLabels: readonly string[]
   readonly command: readonly string[]
@@ -76,7 +82,7 @@ export interface ContainerPlan {
 export function containerSpec(plan: ContainerPlan, engine: EngineInfo): ContainerCreateOptions {
   const { task, container } = plan
   const memory = task.limits.memoryMiB * MIB
-  const tmpMiB = Math.max(16, Math.min(MAX_TMP_MIB, Math.floor(task.limits.memoryMiB / 2)))
+  const tmpMiB = tmpBytes(task.limits) / MIB
   const dumpBytes = engine.rootless ? userCoreLimitBytes() : CORE_LIMIT_BYTES
   const [program = '', ...args] = plan.command
   // Podman would enable systemd mode, which makes cgroups writable
@@ -88,7 +94,7 @@ export function containerSpec(plan: ContainerPlan, engine: EngineInfo): Containe
     Entrypoint: [program],
     Cmd: args,
     Env: Object.entries({ ...withShortPath(plan.env), ...gpus.env }).map(([name, value]) => `${name}=${value}`),
-    WorkingDir: APP_DIR,
+    WorkingDir: plan.workdir ?? APP_DIR,
     User: plan.user,
     Hostname: 'nightshift',
     // blank the image's labels, because host software such as a reverse proxy may act on them
@@ -162,9 +168,12 @@ export function containerSpec(plan: ContainerPlan, engine: EngineInfo): Containe
  * The image's declared volumes, normalized as engines do. Each needs a mount, or the engine would back it with a host
  * directory that the app could fill.
  */
-function volumesOf({ volumes, container }: ContainerPlan): readonly string[] {
+function volumesOf({ volumes, mounts, container }: ContainerPlan): readonly string[] {
   // Podman truncates the path at a colon and then creates the volume itself
-  if (volumes.length > MAX_VOLUMES || volumes.some(path => path.includes(':')))
+  if (
+    volumes.length > MAX_VOLUMES ||
+    [...volumes, ...mounts.map(({ target }) => target)].some(path => path.includes(':'))
+  )
     throw new TaskFailure({
       failureClass: 'transport',
       code: 'IMAGE_REFUSED',

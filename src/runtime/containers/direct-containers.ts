@@ -16,8 +16,9 @@ import { missingProgram, runProgram } from '../programs/program-run.ts'
 import type { ResultAreas } from '../result-area.ts'
 import { sandboxProblem } from '../sandbox/isolation.ts'
 import { type AppDirCache, createTaskDirs, type TaskDirs } from '../task-dirs.ts'
-import { entryCommands } from '../task-layout.ts'
+import { entryCommandsOf, noteFallback } from '../entry-commands.ts'
 import { type AppOverlay, planAppOverlay } from './app-overlay.ts'
+import { type ContainerStart, prepareStart } from './container-start.ts'
 import { CONTAINER_GROUP, directCommand } from './direct-sandbox.ts'
 import { DirectoryImageStore } from './directory-image-store.ts'
 import { UNPACKED_IMAGES_DIR } from './directories.ts'
@@ -47,6 +48,7 @@ interface DirectOptions {
 interface Start {
   readonly container: ContainerTask
   readonly dirs: TaskDirs & { readonly overlay: AppOverlay }
+  readonly start: ContainerStart
   readonly command: readonly string[]
   readonly gpus: readonly GpuDevice[]
   /** see `RunWatch` */
@@ -98,7 +100,7 @@ export class DirectContainers {
       // kills a crashed node's apps, which must happen before their directories are removed
       const groups = await ControlGroups.open()
       const areas = await openScratch(shared.path, OWNER, isRoot ? OWNER.gid : undefined)
-      const store = await DirectoryImageStore.open(join(shared.path, UNPACKED_IMAGES_DIR))
+      const store = await DirectoryImageStore.open(join(shared.path, UNPACKED_IMAGES_DIR), isRoot ? OWNER : undefined)
       return new DirectContainers(options, {
         shared,
         store,
@@ -135,7 +137,7 @@ export class DirectContainers {
     const inputs = join(this.#shared.path, 'inputs')
     const cachePath = (path: string): string => join(this.#shared.path, relative(this.#options.scratchDir, path))
     const overlay = await planAppOverlay(task, await unpackedAppDir(image.id), io)
-    const services = { inputs, apps: this.#apps, areas: this.areas, cachePath }
+    const services = { inputs, apps: this.#apps, areas: this.areas, cachePath, imageEnv: image.env }
     const dirs = { ...(await createTaskDirs(task, services, io.signal)), overlay }
     const { slots } = this.#options
     try {
@@ -166,12 +168,17 @@ export class DirectContainers {
     image: ReadyImage,
     task: Task,
     io: TaskIo,
-    { container, dirs, gpus }: Omit<Start, 'command' | 'spentMs'>
+    { container, dirs, gpus }: Omit<Start, 'start' | 'command' | 'spentMs'>
   ): Promise<TaskOutcome> {
     let why = ''
     let spentMs = 0
-    for (const command of entryCommands(task.entrypoint)) {
-      const ran = await this.#start(image, task, io, { container, dirs, command, gpus, spentMs })
+    const commands = await entryCommandsOf(task, dirs)
+    for (const command of commands) {
+      noteFallback(commands, command, io)
+      const start = await prepareStart({ task, image, dirs, overlay: dirs.overlay, areas: this.areas })
+      const ran = await this.#start(image, task, io, { container, dirs, start, command, gpus, spentMs }).finally(
+        start.remove
+      )
       if ('outcome' in ran) return ran.outcome
       why = ran.missing
       spentMs = ran.wallMs
@@ -183,7 +190,7 @@ export class DirectContainers {
     image: ReadyImage,
     task: Task,
     io: TaskIo,
-    { container, dirs, command, gpus, spentMs }: Start
+    { container, dirs: { env, overlay }, start, command, gpus, spentMs }: Start
   ): Promise<{ outcome: TaskOutcome } | { missing: string; wallMs: number }> {
     const { coresPerSlot, cores, niceness } = this.#options
     const { limits } = task
@@ -192,11 +199,11 @@ export class DirectContainers {
     })
     const hasNetwork = container.network !== 'none'
     const end = await runProgram(
-      async group => await directCommand({ image, dirs, command, limits, group, gpus, hasNetwork }),
+      async group => await directCommand({ image, start, overlay, env, command, limits, group, gpus, hasNetwork }),
       {
         limits,
         processes: LIMITS.containerProcesses,
-        areas: [dirs.area],
+        areas: [start.area],
         logs,
         signal: io.signal,
         groups: this.#groups,
@@ -212,7 +219,7 @@ export class DirectContainers {
     )
     const missing = end.exitCode === 1 && logs.kept.stdout === '' ? missingProgram(logs.kept.stderr) : undefined
     if (missing !== undefined) return { missing, wallMs: end.usage.wallMs }
-    return { outcome: await programOutcome(end, { task, io, logs, area: dirs.area, scratchDir: this.#shared.path }) }
+    return { outcome: await programOutcome(end, { task, io, logs, area: start.area, scratchDir: this.#shared.path }) }
   }
 }
 

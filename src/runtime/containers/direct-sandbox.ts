@@ -1,4 +1,4 @@
-import type { Limits } from '../../model/task.ts'
+import type { Limits, Variables } from '../../model/task.ts'
 import { MIB } from '../../model/units.ts'
 import type { ControlGroup } from '../programs/control-groups.ts'
 import type { ProgramCommand } from '../programs/program-run.ts'
@@ -12,10 +12,10 @@ import {
   programFilter,
   tmpfsArgs
 } from '../sandbox/bubblewrap.ts'
-import type { TaskDirs } from '../task-dirs.ts'
 import { APP_DIR } from '../task-layout.ts'
-import { type AppOverlay, imageAppArgs, overlayMounts } from './app-overlay.ts'
-import { SHM_BYTES, DEV_PTS } from './container-spec.ts'
+import { type AppOverlay, imageAppArgs } from './app-overlay.ts'
+import { SHM_BYTES, DEV_PTS, tmpBytes, VOLUME_MIB } from './container-spec.ts'
+import type { ContainerStart } from './container-start.ts'
 import type { ReadyImage } from './image-store.ts'
 import type { GpuAccess } from '../../model/gpu.ts'
 import { gpuBindArgs, gpuEnvironment } from '../gpus/injection.ts'
@@ -23,13 +23,12 @@ import { gpuBindArgs, gpuEnvironment } from '../gpus/injection.ts'
 const NOBODY = '65534'
 /** Host gid of a root node's containers. Systems leave it unassigned, whereas many services share `nobody`'s. */
 export const CONTAINER_GROUP = 65529
-/** Same sizes as in `containerSpec`. */
-const MAX_TMP_BYTES = 4096 * MIB
-const VOLUME_BYTES = 16 * MIB
 
 export interface DirectRun {
   readonly image: ReadyImage
-  readonly dirs: Pick<TaskDirs, 'mounts' | 'env'> & { readonly overlay: AppOverlay }
+  readonly start: Pick<ContainerStart, 'mounts' | 'volumes' | 'workdir'>
+  readonly overlay: AppOverlay
+  readonly env: Variables
   readonly command: readonly string[]
   readonly limits: Limits
   readonly group: ControlGroup | undefined
@@ -40,14 +39,21 @@ export interface DirectRun {
 
 /** Builds the command for an engineless container, including every restriction on untrusted apps. */
 export async function directCommand(run: DirectRun): Promise<ProgramCommand> {
-  const { image, dirs, command, limits, group, hasNetwork, gpus = [] } = run
+  const { image, start, overlay, command, limits, group, hasNetwork, gpus = [] } = run
   const memory = limits.memoryMiB * MIB
-  const tmp = Math.max(16 * MIB, Math.min(MAX_TMP_BYTES, Math.floor(memory / 2)))
-  const env = { PATH: DEFAULT_PATH, ...image.env, ...dirs.env }
-  const mounts = overlayMounts(dirs.mounts, dirs.overlay)
+  const tmp = tmpBytes(limits)
+  const env = { PATH: DEFAULT_PATH, ...image.env, ...run.env }
   const features = await bubblewrapFeatures()
   const filter = await programFilter(hasNetwork)
   const tmpfs = (path: string, bytes: number): readonly string[] => tmpfsArgs(features, path, bytes)
+  // volumes can lie in one another
+  const mounts = [
+    ...start.volumes.map(target => ({ target, args: tmpfs(target, VOLUME_MIB * MIB) })),
+    ...start.mounts.map(({ host, target, writable }) => ({
+      target,
+      args: [writable ? '--bind' : '--ro-bind', host, target]
+    }))
+  ].sort((a, b) => a.target.length - b.target.length)
   const [file = '', ...args] = [
     ...(process.getuid?.() === 0 ? [...AS_NOBODY, ...bubblewrapFor(Number(NOBODY))] : bubblewrapFor()),
     ...(await bubblewrapArgs(filter)),
@@ -62,12 +68,11 @@ export async function directCommand(run: DirectRun): Promise<ProgramCommand> {
     ...gpuBindArgs(gpus),
     ...(group?.shown ?? []).flatMap(([from, to]) => ['--ro-bind', from, to]),
     ...['--remount-ro', '/sys', '--remount-ro', '/dev', '--tmpfs', '/cache/shared', '--remount-ro', '/cache/shared'],
-    ...image.volumes.flatMap(path => tmpfs(path, VOLUME_BYTES)),
     ...tmpfs('/tmp', tmp),
     ...tmpfs('/cache/user', tmp),
-    ...imageAppArgs(image.id, dirs.overlay),
-    ...mounts.flatMap(({ host, target, writable }) => [writable ? '--bind' : '--ro-bind', host, target]),
-    ...['--remount-ro', '/extra', '--remount-ro', APP_DIR, '--chdir', APP_DIR],
+    ...imageAppArgs(image.id, overlay),
+    ...mounts.flatMap(mount => mount.args),
+    ...['--remount-ro', '/extra', '--remount-ro', APP_DIR, '--chdir', start.workdir],
     ...['--args', '5'],
     ...['--json-status-fd', '3', '--', ...command]
   ]

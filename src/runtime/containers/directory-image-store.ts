@@ -8,13 +8,14 @@ import { Limiter } from '../../util/limits/limiter.ts'
 import { ignoreMissing } from '../../util/fallible.ts'
 import { checkImageEntryCount, ImageTree } from '../images/image-tree.ts'
 import { withImageMemoryBudget } from '../images/memory-budget.ts'
-import { hasLayer, readLayer, unpackLayer } from '../images/unpack-layer.ts'
+import { hasLayer, type Reader, readLayer, unpackLayer } from '../images/unpack-layer.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Image } from '../../model/machine.ts'
 import { removeFile, removeTree } from '../../fs/remove-tree.ts'
 import { makeTraversableDir } from '../task-dirs.ts'
-import { MOUNT_POINTS, NETWORK_FILES, settingsOf, USER_FILES } from './image-setup.ts'
-import type { ImageContent, ImageStore, CachedTaskImage, ReadyImage } from './image-store.ts'
+import { IMAGE_LAYOUT, MOUNT_POINTS, NETWORK_FILES, rawSettingsOf, settingsOf, userFiles } from './image-setup.ts'
+import type { ImageContent, ImageStore, CachedTaskImage, ImageSetup, ReadyImage } from './image-store.ts'
+import { prepareRoot } from './prepare-root.ts'
 
 const HASH = /^[0-9a-f]{64}$/
 
@@ -25,6 +26,7 @@ interface ImageRecord extends ReadyImage {
   readonly layers: readonly string[]
   readonly bytes: number
   readonly madeAtMs: number
+  readonly layout?: number
 }
 
 /** In-memory index entry. */
@@ -51,14 +53,17 @@ export class DirectoryImageStore implements ImageStore {
   /** per sender; see `#withSenderLock` */
   readonly #senderLocks = new Limiter(1)
 
-  private constructor(dir: string) {
+  readonly #reader: Reader | undefined
+
+  private constructor(dir: string, reader: Reader | undefined) {
+    this.#reader = reader
     this.#layers = join(dir, 'layers')
     this.#images = join(dir, 'images')
   }
 
-  /** Removes partial images and layers left by a crash. */
-  static async open(dir: string): Promise<DirectoryImageStore> {
-    const store = new DirectoryImageStore(dir)
+  /** Removes partial images and layers left by a crash, and those of an earlier layout. */
+  static async open(dir: string, reader?: Reader): Promise<DirectoryImageStore> {
+    const store = new DirectoryImageStore(dir, reader)
     await makeTraversableDir(dir)
     for (const folder of [store.#layers, store.#images]) {
       await makeTraversableDir(folder)
@@ -66,7 +71,8 @@ export class DirectoryImageStore implements ImageStore {
     }
     for (const key of await readdir(store.#images)) {
       const record = await store.#read(key)
-      if (record !== undefined) store.#addToIndex(key, record)
+      if (record?.layout === IMAGE_LAYOUT) store.#addToIndex(key, record)
+      else await removeTree(join(store.#images, key))
     }
     await store.#removeUnused(await readdir(store.#layers))
     return store
@@ -130,23 +136,14 @@ export class DirectoryImageStore implements ImageStore {
     layers: readonly string[],
     signal: AbortSignal
   ): Promise<void> {
-    const { env, volumes } = settingsOf(config)
-    // count the metadata record too
-    let bytes = Buffer.byteLength(JSON.stringify([env, volumes, layers]))
     const building = join(this.#images, `${image.config.sha256}.${randomUUID()}`)
     try {
       await removeTree(building)
       await makeTraversableDir(building)
-      bytes += await this.#writeRoot(join(building, 'root'), layers, volumes, chargeInode, signal)
-      for (const [path, text] of Object.entries({ ...NETWORK_FILES, ...USER_FILES })) {
-        const file = join(building, 'root', path)
-        // the existing file may be a symlink, or hard-linked into other images
-        await removeTree(file)
-        await writeFile(file, text, { flag: 'wx' })
-        // the node's umask could make it unreadable for the container user
-        await chmod(file, 0o644)
-      }
-      const record: ImageRecord = { id: '', from, volumes, env, layers, bytes, madeAtMs: Date.now() }
+      const { setup, rootBytes } = await this.#writeRoot(join(building, 'root'), layers, config, chargeInode, signal)
+      // count the metadata record too
+      const bytes = rootBytes + Buffer.byteLength(JSON.stringify([setup, layers]))
+      const record: ImageRecord = { ...setup, id: '', from, layers, bytes, madeAtMs: Date.now(), layout: IMAGE_LAYOUT }
       await writeFile(join(building, RECORD), JSON.stringify(record))
       const imageDir = join(this.#images, image.config.sha256)
       // another coordinator may have supplied it concurrently
@@ -161,14 +158,13 @@ export class DirectoryImageStore implements ImageStore {
     }
   }
 
-  /** @returns the image's disk usage in bytes */
   async #writeRoot(
     root: string,
     layers: readonly string[],
-    volumes: readonly string[],
+    config: Uint8Array,
     chargeInode: () => void,
     signal: AbortSignal
-  ): Promise<number> {
+  ): Promise<{ readonly setup: ImageSetup; readonly rootBytes: number }> {
     return await withImageMemoryBudget(signal, async (keep, until) => {
       const tree = new ImageTree(keep, chargeInode)
       let bytes = 0
@@ -179,9 +175,18 @@ export class DirectoryImageStore implements ImageStore {
         await tree.apply(unpacked, dir, until)
         bytes += unpacked.bytes
       }
-      for (const path of [...MOUNT_POINTS, 'etc', ...volumes]) tree.ensureMountPoint(path)
+      const { user, ...setup } = await prepareRoot(tree, settingsOf(rawSettingsOf(config)))
       // the tree costs space per image even when all layers are shared
-      return bytes + (await tree.build(root, until))
+      bytes += await tree.build(root, until, this.#reader)
+      for (const [path, text] of Object.entries({ ...NETWORK_FILES, ...userFiles(user) })) {
+        const file = join(root, path)
+        // the existing file may be a symlink, or hard-linked into other images
+        await removeTree(file)
+        await writeFile(file, text, { flag: 'wx' })
+        // the node's umask could make it unreadable for the container user
+        await chmod(file, 0o644)
+      }
+      return { setup, rootBytes: bytes }
     })
   }
 
@@ -239,7 +244,7 @@ export class DirectoryImageStore implements ImageStore {
       return await this.#withSenderLock(from, signal, async () => {
         while (this.#unpacking.has(dir)) await this.#unpacking.get(dir)
         if (hasLayer(dir)) return 0
-        const unpacked = unpackLayer(packed, dir, signal, { chargeInode })
+        const unpacked = unpackLayer(packed, dir, signal, { chargeInode, reader: this.#reader })
         const ended = unpacked.catch(() => undefined).finally(() => this.#unpacking.delete(dir))
         this.#unpacking.set(dir, ended)
         return (await unpacked).entries.length

@@ -1,6 +1,6 @@
-import { createReadStream } from 'node:fs'
-import { mkdtemp, writeFile } from 'node:fs/promises'
-import { join } from 'node:path'
+import { createReadStream, existsSync } from 'node:fs'
+import { mkdir, mkdtemp, rename, writeFile } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
 import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { Limiter } from '../../util/limits/limiter.ts'
@@ -10,10 +10,19 @@ import type { Image } from '../../model/machine.ts'
 import { DISK_CHECK_INTERVAL_BYTES, isDiskLow, RESERVE_BYTES } from '../../fs/disk-reserve.ts'
 import { removeTree } from '../../fs/remove-tree.ts'
 import { diskFull, TaskFailure } from '../failures.ts'
-import { engineArchive, type EngineLayer, originalLayers } from './engine-archive.ts'
+import { UNPACKED_IMAGES_DIR } from './directories.ts'
+import { engineArchive, type EngineLayer, originalLayers, SETUP_LABEL } from './engine-archive.ts'
 import { libpodRequest, type ContainerEngine, statusOf } from './engine.ts'
 import { flattenImage } from './flatten-image.ts'
-import type { ImageContent, ImageDiskUsage, ImageStore, CachedTaskImage, ReadyImage } from './image-store.ts'
+import { needsFlattening, type RawSettings, rawSettingsOf, settingsOf } from './image-setup.ts'
+import type {
+  ImageContent,
+  ImageDiskUsage,
+  ImageSetup,
+  ImageStore,
+  CachedTaskImage,
+  ReadyImage
+} from './image-store.ts'
 
 /** Repository for task images, tagged by config hash. */
 const REPOSITORY = 'localhost/nightshift/image'
@@ -51,6 +60,8 @@ export class EngineImageStore implements ImageStore {
   readonly #keyLocks = new Limiter(1)
   /** Docker may already list these, and would unpack them again per container regardless of free space */
   readonly #unpacking = new Set<string>()
+  /** images that an earlier release has prepared */
+  readonly #outdated = new Set<string>()
   /** rootless Podman keeps an id-mapped copy of an image, made for its first container */
   readonly #keepsCopy: boolean
   /** images that already have that copy */
@@ -123,15 +134,19 @@ export class EngineImageStore implements ImageStore {
     this.#pending.add(pending)
     try {
       let layers: AsyncIterable<EngineLayer> | Iterable<EngineLayer>
-      if (content.isTrusted) layers = originalLayers(image, content)
+      const settings = settingsOf(rawSettingsOf(content.config))
+      let setup: ImageSetup = settings
+      if (content.isTrusted && !needsFlattening(settings)) layers = originalLayers(image, content)
       else {
         const files = await this.#download(image, content, dir, signal)
         await acquireLocks()
-        const { path, size, diffId, entries } = await flattenImage(files, content, dir, signal)
-        pending.files = entries
+        const { path, size, diffId, ...flat } = await flattenImage(files, content, dir, signal)
+        pending.files = flat.entries
+        setup = flat.setup
+        if (existsSync(flat.originals)) await this.#keepOriginals(flat.originals, key)
         layers = [{ size, diffId, data: readLazily(path) }]
       }
-      await this.#import(image, content.config, this.#admitted(layers, pending, acquireLocks), signal)
+      await this.#import(image, setup, this.#admitted(layers, pending, acquireLocks), signal)
       this.#sizes.set(key, { bytes: content.unpackedBytes(), files: pending.files })
     } catch (error) {
       if (error instanceof AlreadyLoaded) return
@@ -145,6 +160,17 @@ export class EngineImageStore implements ImageStore {
       unlock?.()
       await removeTree(dir)
     }
+  }
+
+  #originalsOf(key: string): string {
+    return join(this.#scratchDir, UNPACKED_IMAGES_DIR, 'originals', key)
+  }
+
+  async #keepOriginals(dir: string, key: string): Promise<void> {
+    const kept = this.#originalsOf(key)
+    await mkdir(dirname(kept), { recursive: true })
+    await removeTree(kept)
+    await rename(dir, kept)
   }
 
   /** Saves all layers, verified, before any is unpacked. Returns their paths. */
@@ -185,14 +211,14 @@ export class EngineImageStore implements ImageStore {
   /** An engine loads nothing of a truncated archive, and cannot be stopped once it has a whole one. */
   async #import(
     image: Image,
-    config: Uint8Array,
+    setup: ImageSetup,
     layers: AsyncIterable<EngineLayer>,
     signal: AbortSignal
   ): Promise<void> {
     signal.throwIfAborted()
     const key = image.config.sha256
     const target = { name: `${REPOSITORY}:${key}`, architecture: this.#engine.info.architecture }
-    const { stream, done } = packFiles(engineArchive(image, target, config, layers))
+    const { stream, done } = packFiles(engineArchive(image, target, setup, layers))
     const response = this.#send(stream as unknown as AsyncIterable<Uint8Array>)
     const cancel = (): void => stream.destroy()
     signal.addEventListener('abort', cancel, { once: true })
@@ -206,6 +232,7 @@ export class EngineImageStore implements ImageStore {
       await response.catch(() => undefined)
       // Docker may keep an image that it could not unpack
       if (isWhole) await this.remove(key).catch(() => undefined)
+      await removeTree(this.#originalsOf(key))
       throw error
     }
   }
@@ -240,6 +267,8 @@ export class EngineImageStore implements ImageStore {
     const end = (): void => ends.forEach(end => end?.())
     try {
       if ((await this.find(key)) !== undefined) throw new AlreadyLoaded()
+      // its successor would leave it dangling
+      if (this.#outdated.delete(key)) await this.remove(key)
       signal.throwIfAborted()
     } catch (error) {
       end()
@@ -290,34 +319,53 @@ export class EngineImageStore implements ImageStore {
   async remove(key: string): Promise<boolean> {
     try {
       await this.#engine.api.getImage(`${REPOSITORY}:${key}`).remove()
-      this.#sizes.delete(key)
-      return true
     } catch (error) {
       // 409: a container uses it; 404: somebody removed it
-      if (statusOf(error) !== 409 && statusOf(error) !== 404) throw error
-      return statusOf(error) === 404
+      if (statusOf(error) === 409) return false
+      if (statusOf(error) !== 404) throw error
     }
+    this.#sizes.delete(key)
+    await removeTree(this.#originalsOf(key))
+    return true
   }
 
   async #inspect(name: string, key: string): Promise<ReadyImage | undefined> {
     try {
       const { Id, Config, Size, RepoTags } = await this.#engine.api.getImage(name).inspect()
+      const isOwners = name.startsWith('sha256:')
       // a task image's engine id is predictable and must not act as an alias for it
-      if (name.startsWith('sha256:') && (RepoTags ?? []).some(tag => tag.includes(`${REPOSITORY}:`))) return undefined
-      const { Env, Volumes, Labels } = (Config ?? {}) as Partial<typeof Config>
+      if (isOwners && (RepoTags ?? []).some(tag => tag.includes(`${REPOSITORY}:`))) return undefined
+      const config = (Config ?? {}) as Partial<typeof Config>
+      const { Env, Labels } = config
       // the owner may have pulled an untrusted image, and Podman fills valueless variables from its environment
       if (Env?.some(text => !text.includes('=')) === true) return undefined
+      const setup = isOwners ? unchangedSetup(config) : this.#storedSetup(key, Labels?.[SETUP_LABEL])
+      if (setup === undefined) return undefined
       // Docker adds two layers per container; the recorded bytes already include two copies
       const copies = this.copiesLayers ? 2 : Number(this.#keepsCopy)
       const { bytes, files } = this.#sizes.get(key) ?? NOTHING
       const copy = copies === 0 ? undefined : { bytes: Math.max(copies * Size, bytes), files: copies * files }
       const env = Object.fromEntries((Env ?? []).map(text => text.split(/=(.*)/s, 2) as [string, string]))
-      return { id: Id, env, volumes: Object.keys(Volumes ?? {}), labels: Object.keys(Labels ?? {}), copy }
+      return { ...setup, id: Id, env, originals: this.#originalsOf(key), labels: Object.keys(Labels ?? {}), copy }
     } catch (error) {
       if (statusOf(error) === 404) return undefined
       throw error
     }
   }
+
+  #storedSetup(key: string, label: string | undefined): ImageSetup | undefined {
+    if (label === undefined) return void this.#outdated.add(key)
+    const setup = JSON.parse(label) as ImageSetup
+    // another node may have loaded it
+    return (setup.copies ?? []).length === 0 || existsSync(this.#originalsOf(key)) ? setup : undefined
+  }
+}
+
+/** The setup of an image that the owner has built or pulled, if it can run as it is. */
+function unchangedSetup(config: RawSettings): ImageSetup | undefined {
+  const settings = settingsOf(config)
+  // the engine would also create the volumes that `settingsOf` drops
+  return needsFlattening(settings) || Object.keys(config.Volumes ?? {}).length > 0 ? undefined : settings
 }
 
 /** Scans the JSON-lines response for errors. Docker reports some as progress messages. */

@@ -3,20 +3,28 @@ import { join, posix } from 'node:path'
 import { removeFile, removeTree } from '../../fs/remove-tree.ts'
 import { type CanonicalTar, writeCanonicalTar } from '../images/canonical-tar.ts'
 import { ImageTree } from '../images/image-tree.ts'
-import { charactersOf, unpackLayer, type UnpackOptions } from '../images/unpack-layer.ts'
+import { charactersOf, keptMode, unpackLayer, type UnpackOptions } from '../images/unpack-layer.ts'
 import { topLayer } from './engine-archive.ts'
-import type { ImageContent } from './image-store.ts'
+import { rawSettingsOf, settingsOf } from './image-setup.ts'
+import type { ImageContent, ImageSetup } from './image-store.ts'
+import { prepareRoot } from './prepare-root.ts'
+
+interface FlatImage extends CanonicalTar {
+  readonly setup: ImageSetup
+  /** the directory with the content of `setup.copies`, which the tar lacks */
+  readonly originals: string
+}
 
 /**
- * Merges the verified layers of an untrusted image into one canonical tar in `dir`, so that no engine parses an archive
- * that an attacker wrote. Deletes the layer files.
+ * Merges the verified layers of an image into one canonical tar in `dir`, so that no engine parses an archive that an
+ * attacker wrote. Deletes the layer files.
  */
 export async function flattenImage(
   layerFiles: readonly string[],
   { config, keep, chargeInode }: ImageContent,
   dir: string,
   signal: AbortSignal
-): Promise<CanonicalTar> {
+): Promise<FlatImage> {
   const tree = new ImageTree(keep, chargeInode)
   const unpacked = join(dir, 'unpacked')
   const apply = async (file: string, options: UnpackOptions): Promise<void> => {
@@ -27,20 +35,30 @@ export async function flattenImage(
     await removeFile(file)
   }
   for (const file of layerFiles) await apply(file, { chargeInode, modeOf: rootOwnedMode })
-  const top = join(dir, 'top')
-  await writeFile(top, await topLayer(config, realSbin(tree)))
-  await apply(top, { modeOf: mode => mode })
+  const { user, ...setup } = await prepareRoot(tree, settingsOf(rawSettingsOf(config)))
+  const { volumes, copies = [] } = setup
+  const applyTop = async (name: string): Promise<void> => {
+    await writeFile(join(dir, name), await topLayer({ volumes, sbinDirectory: realSbin(tree), user }))
+    await apply(join(dir, name), { modeOf: mode => mode })
+  }
+  await applyTop('top')
+  const originals = join(dir, 'originals')
+  if (copies.length > 0) {
+    // the top layer may have turned a directory into a symlink
+    for (const path of copies) tree.ensureMountPoint(path)
+    await tree.moveOut(copies).build(originals, signal)
+    // both parts need its files
+    await applyTop('top-again')
+  }
   const tar = await writeCanonicalTar(tree, join(dir, 'flat.tar'), keep, signal)
   await removeTree(unpacked)
-  return tar
+  return { ...tar, setup, originals }
 }
 
-/**
- * Ownership is dropped, so what belonged to an ordinary user, who may be the container's, becomes readable by all.
- * A node that is not root must be able to read its own copy.
- */
-function rootOwnedMode(mode: number, uid: number): number {
-  return (mode | 0o400 | (uid === 0 ? 0 : ((mode >> 6) & 0o5) * 0o11)) & 0o755
+/** Root owns every file, and the container's user must be able to read them. */
+function rootOwnedMode(mode: number): number {
+  const kept = keptMode(mode)
+  return kept | (((kept >> 6) & 0o5) * 0o11)
 }
 
 /** Docker mounts its init in /sbin. Only the symlinks of a merged /usr are kept there. */

@@ -1,5 +1,9 @@
+import { posix } from 'node:path'
 import { LIMITS } from '../../model/limits.ts'
 import type { Variables } from '../../model/task.ts'
+
+/** Increment it when an image is prepared differently, so that cached ones are prepared again. */
+export const IMAGE_LAYOUT = 2
 
 /** Mount points of every container. They must be real directories in the image. */
 export const MOUNT_POINTS = [
@@ -22,9 +26,19 @@ export const MOUNT_POINTS = [
  * Replace the image's versions. Engines read them with their own privileges and no limits, so a malicious image could
  * hang the engine or exhaust its memory.
  */
-export const USER_FILES = {
-  'etc/passwd': 'root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534:nobody:/tmp:/bin/sh\n',
-  'etc/group': 'root:x:0:\nnogroup:x:65534:\n'
+export function userFiles({ name = 'nobody', home = '/tmp' }: ContainerUser = {}): Record<string, string> {
+  const names = [...new Set([name, 'nobody'])]
+  const lines = names.map(each => `${each}:x:65534:65534:${each}:${home}:/bin/sh\n`)
+  return {
+    'etc/passwd': `root:x:0:0:root:/root:/bin/sh\n${lines.join('')}`,
+    'etc/group': 'root:x:0:\nnogroup:x:65534:\n'
+  }
+}
+
+/** The account of the container's user, whose uid is never the image's. */
+export interface ContainerUser {
+  readonly name?: string | undefined
+  readonly home?: string | undefined
 }
 
 /** Name resolution files. They replace the image's versions under every engine. */
@@ -36,22 +50,42 @@ export const NETWORK_FILES = {
 
 const MAX_VOLUME_CHARS = 255
 
-/** Extracts variables and volumes from an image config, dropping invalid entries. */
-export function settingsOf(config: Uint8Array): { env: Variables; volumes: readonly string[] } {
-  const { config: settings } = JSON.parse(Buffer.from(config).toString('utf8')) as {
-    config?: { Env?: unknown; Volumes?: unknown } | null
-  }
-  const texts = Array.isArray(settings?.Env) ? settings.Env.filter(text => typeof text === 'string') : []
+/** What an image config says about its containers. */
+export interface ImageSettings {
+  readonly env: Variables
+  readonly volumes: readonly string[]
+  readonly workdir: string | undefined
+  /** name or uid; undefined for root */
+  readonly user: string | undefined
+}
+
+/** The `config` object of an image config, or of an engine's description of the image. */
+export type RawSettings = Partial<Record<'Env' | 'Volumes' | 'WorkingDir' | 'User' | 'Entrypoint', unknown>>
+
+export function rawSettingsOf(config: Uint8Array): RawSettings {
+  return (JSON.parse(Buffer.from(config).toString('utf8')) as { config?: RawSettings | null }).config ?? {}
+}
+
+/** Drops invalid entries. */
+export function settingsOf({ Env, Volumes, WorkingDir, User }: RawSettings): ImageSettings {
+  const texts = Array.isArray(Env) ? Env.filter(text => typeof text === 'string') : []
   const pairs = texts.flatMap(text => {
-    const [, name, value] = /^([A-Za-z_]\w*)=([^\0]*)$/s.exec(text) ?? []
+    const [, name, value] = /^(\w[\w.-]*)=([^\0]*)$/s.exec(text) ?? []
     return name === undefined ? [] : [[name, value ?? ''] as const]
   })
-  const volumes =
-    typeof settings?.Volumes === 'object' && settings.Volumes !== null ? Object.keys(settings.Volumes) : []
+  const volumes = typeof Volumes === 'object' && Volumes !== null ? Object.keys(Volumes) : []
+  const [user = ''] = typeof User === 'string' ? User.split(':') : []
   return {
     env: withShortPath(Object.fromEntries(pairs)),
-    volumes: volumes.filter(isVolume).slice(0, LIMITS.imageVolumes)
+    volumes: volumes.filter(isVolume).slice(0, LIMITS.imageVolumes),
+    workdir: typeof WorkingDir === 'string' && isWorkdir(WorkingDir) ? posix.resolve(WorkingDir) : undefined,
+    user: ['', '0', 'root'].includes(user) ? undefined : user
   }
+}
+
+/** Whether an engine cannot run the image as it is: its files must be opened to the container's user, or copied. */
+export function needsFlattening({ env, volumes, user }: ImageSettings): boolean {
+  return volumes.length > 0 || user !== undefined || env['HOME'] !== undefined
 }
 
 const MAX_PATH_ENTRIES = 32
@@ -66,7 +100,7 @@ export function withShortPath(env: Variables): Variables {
  * Rejects volumes under other mounts: magic links there lead out of the container, and among the results the engine
  * would create root-owned directories.
  */
-function isVolume(path: string): boolean {
+export function isVolume(path: string): boolean {
   const names = path.split('/').filter(Boolean)
   return (
     /^\/[^\0]+$/s.test(path) &&
@@ -76,4 +110,9 @@ function isVolume(path: string): boolean {
     !names.some(name => name === '.' || name === '..' || name.startsWith('.wh.')) &&
     !MOUNT_POINTS.some(point => `${names.join('/')}/`.startsWith(`${point}/`))
   )
+}
+
+/** The root is what Docker uses without a `WORKDIR`. Mounts hide the directories below them. */
+export function isWorkdir(path: string): boolean {
+  return isVolume(path) || path === '/tmp'
 }

@@ -7,17 +7,28 @@ export interface ImageDiskUsage {
   readonly files: number
 }
 
+/** How containers of an image start. All paths are absolute in the container. */
+export interface ImageSetup {
+  readonly env?: Readonly<Record<string, string>>
+  /** its empty volumes */
+  readonly volumes: readonly string[]
+  /** its other volumes and its user's home; each container gets a writable copy */
+  readonly copies?: readonly string[]
+  readonly workdir?: string | undefined
+  /** it has a file where the directory for checkpoints belongs */
+  readonly hidesCheckpoints?: boolean
+}
+
 /** An image that containers can start from. */
-export interface ReadyImage {
+export interface ReadyImage extends ImageSetup {
   /** the engine's image id, or the root directory */
   readonly id: string
-  /** directories that the image declares as volumes */
-  readonly volumes: readonly string[]
+  /** the host directory below which `copies` have their content; default: `id` */
+  readonly originals?: string
   /** label names, which containers inherit */
   readonly labels?: readonly string[]
   /** space the engine needs to copy it when creating a container */
   readonly copy?: ImageDiskUsage | undefined
-  readonly env?: Readonly<Record<string, string>>
 }
 
 /** A cached task image. */

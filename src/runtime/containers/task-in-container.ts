@@ -5,9 +5,10 @@ import type { ContainerTask, Task, TaskIo, TaskOutcome } from '../../model/task.
 import { cancelledFailure, collectorFailure, entrypointMissing, type Failure, withoutRun } from '../failures.ts'
 import { LogCapture } from '../log-capture.ts'
 import { type ProgramEnd, programOutcome } from '../programs/program-outcome.ts'
-import { type Mount, createTaskDirs, type TaskDirs } from '../task-dirs.ts'
-import { entryCommands } from '../task-layout.ts'
-import { overlayMounts, planAppOverlay } from './app-overlay.ts'
+import { createTaskDirs, type TaskDirs } from '../task-dirs.ts'
+import { entryCommandsOf, noteFallback } from '../entry-commands.ts'
+import { type AppOverlay, planAppOverlay } from './app-overlay.ts'
+import { type ContainerStart, prepareStart } from './container-start.ts'
 import { INIT_FAILURE, ProgramMissing, runContainer } from './container.ts'
 import { containerAppDir } from './image-app-dir.ts'
 import type { ReadyImage } from './image-store.ts'
@@ -53,7 +54,7 @@ export async function runInContainer(
   image: ReadyImage,
   container: ContainerTask
 ): Promise<TaskOutcome> {
-  const dirs = await createTaskDirs(task, host.workspace, io.signal)
+  const dirs = await createTaskDirs(task, { ...host.workspace, imageEnv: image.env }, io.signal)
   let run: ContainerRun | undefined
   try {
     const lease = await host.gpus.acquire(container.gpus, io.signal)
@@ -65,7 +66,8 @@ export async function runInContainer(
       lease.release()
     }
   } finally {
-    if (run?.mayStillRun !== true) await dirs.remove()
+    if (run?.mayStillRun !== true)
+      await Promise.all([dirs, ...(run?.starts ?? [])].map(async made => await made.remove()))
   }
 }
 
@@ -91,6 +93,8 @@ class ContainerRun {
   #logs: LogCapture
   /** set if the engine did not confirm a container's removal */
   mayStillRun = false
+  /** one for each container, to be removed after it */
+  readonly starts: ContainerStart[] = []
 
   constructor(input: RunInput) {
     this.#input = input
@@ -108,7 +112,8 @@ class ContainerRun {
       if (this.mayStillRun && ended.stopped === undefined)
         return { ...withoutRun(collectorFailure('its container could not be removed')), logs: this.#logs.kept }
       const { host, task, io, dirs } = this.#input
-      return await programOutcome(ended, { task, io, logs: this.#logs, area: dirs.area, scratchDir: host.scratchDir })
+      const { area } = this.starts.at(-1) ?? dirs
+      return await programOutcome(ended, { task, io, logs: this.#logs, area, scratchDir: host.scratchDir })
     }
     return { ...withoutRun(ended), logs: this.#logs.kept }
   }
@@ -122,10 +127,14 @@ class ContainerRun {
     let why = ''
     let spentMs = 0
     try {
-      const mounts = await this.#mounts()
-      for (const command of entryCommands(task.entrypoint)) {
+      const overlay = await this.#overlay()
+      const commands = await entryCommandsOf(task, dirs)
+      for (const command of commands) {
+        noteFallback(commands, command, io)
+        const start = await prepareStart({ task, image, dirs, overlay, areas: workspace.areas })
+        this.starts.push(start)
         const madeCores = this.#cores()
-        const create = async (): Promise<Docker.Container> => await this.#create(command, madeCores, mounts, cpus)
+        const create = async (): Promise<Docker.Container> => await this.#create(command, madeCores, start, cpus)
         const next = await workspace.store.whileCopied(image, io.signal, create)
         created.push(next)
         await workspace.store.checkAnnotations(image, container.image.reference)
@@ -138,7 +147,7 @@ class ContainerRun {
           const end = await runContainer(next, {
             engine: workspace.engine.info,
             limits: task.limits,
-            area: dirs.area,
+            area: start.area,
             usage: workspace.usage,
             sockets: workspace.sockets,
             used: host.used,
@@ -177,9 +186,9 @@ class ContainerRun {
   }
 
   /** Leaves the image's own files in /app visible. They are listed from a container that is never started. */
-  async #mounts(): Promise<readonly Mount[]> {
-    const { host, task, io, image, container, dirs } = this.#input
-    if (container === SELF_TEST_CONTAINER) return dirs.mounts
+  async #overlay(): Promise<AppOverlay> {
+    const { host, task, io, image, container } = this.#input
+    if (container === SELF_TEST_CONTAINER) return await planAppOverlay(task, undefined, io)
     const { appDirs, store } = host.workspace
     const listing = await appDirs.get(
       image.id,
@@ -187,26 +196,26 @@ class ContainerRun {
         const probe = await store.whileCopied(
           image,
           signal,
-          async () => await this.#create(['true'], this.#cores(), [])
+          async () => await this.#create(['true'], this.#cores(), { mounts: [], volumes: [] })
         )
         return await containerAppDir(probe, signal).finally(async () => await this.#remove(probe.id))
       },
       io.signal
     )
-    return overlayMounts(dirs.mounts, await planAppOverlay(task, listing, io))
+    return await planAppOverlay(task, listing, io)
   }
 
   async #create(
     command: readonly string[],
     cores: number,
-    taskMounts: readonly Mount[],
+    start: Pick<ContainerStart, 'mounts' | 'volumes'> & { readonly workdir?: string },
     cpus?: string
   ): Promise<Docker.Container> {
     const { host, task, image, container, dirs, devices } = this.#input
     const { workspace, labels, init } = host
     if (needsFirewall(container)) await workspace.egress?.prepare()
     const runtime = host.runtime ?? container.runtime
-    const mounts = [...taskMounts]
+    const mounts = [...start.mounts]
     if (container.network === 'none') mounts.push({ host: workspace.hosts, target: '/etc/hosts', writable: false })
     if (needsFirewall(container) && runtime !== undefined && workspace.egress !== undefined)
       mounts.push({ host: workspace.egress.resolver, target: '/etc/resolv.conf', writable: false })
@@ -218,7 +227,8 @@ class ContainerRun {
             task,
             container,
             imageId: image.id,
-            volumes: image.volumes,
+            volumes: start.volumes,
+            workdir: start.workdir,
             imageLabels: image.labels ?? [],
             command,
             env: dirs.env,

@@ -16,7 +16,8 @@ import { diesWithParent, type RunnerIsolation, type SandboxedOptions } from '../
 import { inMemory, selfTest } from '../self-test.ts'
 import { RunningTasks } from '../running-tasks.ts'
 import { AppDirCache, createTaskDirs, type TaskDirs } from '../task-dirs.ts'
-import { APP_DIR, entryCommands } from '../task-layout.ts'
+import { entryCommandsOf, noteFallback } from '../entry-commands.ts'
+import { APP_DIR } from '../task-layout.ts'
 import { ControlGroups } from '../programs/control-groups.ts'
 import { hostCommand, writeSyntheticEtc } from './host-sandbox.ts'
 import { type FoundProgram, MachinePrograms } from './machine-programs.ts'
@@ -131,10 +132,6 @@ class MachineExecutor implements Executor {
     const host = task.host ?? NO_REQUIREMENTS
     const missing = await this.#missing(host)
     if (missing !== undefined) return withoutRun(missing)
-    const start = await this.#resolveEntrypoint(task.entrypoint)
-    if ('failureClass' in start) return withoutRun(start)
-    const others = await Promise.all(host.programs.map(async name => await this.#programs.find(name)))
-    const programs = [start.program, ...others.filter(found => found !== undefined)]
     const loss = this.#loss()
     if (loss !== undefined) return withoutRun(sandboxFailure(loss))
     const dirs = await createTaskDirs(
@@ -148,6 +145,10 @@ class MachineExecutor implements Executor {
       io.signal
     )
     try {
+      const start = await this.#resolveEntrypoint(task.entrypoint, await entryCommandsOf(task, dirs), io)
+      if ('failureClass' in start) return withoutRun(start)
+      const others = await Promise.all(host.programs.map(async name => await this.#programs.find(name)))
+      const programs = [start.program, ...others.filter(found => found !== undefined)]
       const tmp = await this.#tmp.acquire({ bytes: task.limits.outputBytes, files: task.limits.outputFiles })
       try {
         return await this.#gpus.withDevices(
@@ -170,14 +171,20 @@ class MachineExecutor implements Executor {
     return why === undefined ? undefined : { failureClass: 'node', code: 'PROGRAM_MISSING', message: why.text }
   }
 
-  async #resolveEntrypoint(entrypoint: string): Promise<Failure | { program: FoundProgram; args: readonly string[] }> {
-    const commands = entryCommands(entrypoint)
-    for (const [name = '', ...args] of commands) {
-      if (name.startsWith(APP_DIR)) return { program: { path: name, needs: [], env: {} }, args }
-      const program = await this.#programs.find(name)
+  async #resolveEntrypoint(
+    entrypoint: string,
+    commands: readonly (readonly string[])[],
+    io: TaskIo
+  ): Promise<Failure | { program: FoundProgram; args: readonly string[] }> {
+    for (const command of commands) {
+      const [name = '', ...args] = command
+      if (name === `${APP_DIR}/${entrypoint}`) return { program: { path: name, needs: [], env: {} }, args }
+      noteFallback(commands, command, io)
+      // the sandbox shows only programs on PATH, so a path is left to the next command, which has its name
+      const program = name.includes('/') ? undefined : await this.#programs.find(name)
       if (program !== undefined) return { program, args }
     }
-    const [[name = ''] = []] = commands
+    const [name = ''] = commands.find(([first]) => first?.includes('/') === false) ?? []
     const why = missingTools({ programs: [name], pythonModules: [] }, await this.#programs.tools(), hostname())
     return {
       failureClass: 'node',

@@ -1,12 +1,12 @@
 import { createReadStream, createWriteStream } from 'node:fs'
-import { chmod, link, mkdir, stat, symlink } from 'node:fs/promises'
-import { join } from 'node:path'
+import { chmod, chown, link, mkdir, stat, symlink } from 'node:fs/promises'
+import { join, posix } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { TimeSlicer } from '../../util/time-slicing.ts'
 import type { ChargeImageEntry } from './memory-budget.ts'
-import { contentFile, type UnpackedLayer } from './unpack-layer.ts'
+import { contentFile, isPrivate, type Reader, type UnpackedLayer } from './unpack-layer.ts'
 
 interface Directory {
   readonly kind: 'folder'
@@ -108,8 +108,59 @@ export class ImageTree {
    * Writes the tree to a new directory, hard-linking files from the layers.
    * @returns disk usage of its directories, symlinks and copies, in bytes
    */
-  async build(dir: string, signal?: AbortSignal): Promise<number> {
-    return await buildDirectory(this.#root, dir, 0, signal)
+  async build(dir: string, signal?: AbortSignal, reader?: Reader): Promise<number> {
+    return await buildDirectory(this.#root, dir, 0, signal, reader)
+  }
+
+  /** Moves the content of these real directories into a new tree, under the same paths. */
+  moveOut(paths: readonly string[]): ImageTree {
+    const moved = new ImageTree()
+    for (const path of paths.toSorted()) {
+      moved.ensureMountPoint(path)
+      const [from, to] = [this.#find(path), moved.#find(path)]
+      if (from?.kind !== 'folder' || to?.kind !== 'folder') continue
+      for (const [name, node] of from.children) to.children.set(name, node)
+      from.children.clear()
+    }
+    return moved
+  }
+
+  remove(path: string): void {
+    this.#parentOf(path, false)?.children.delete(nameOf(path))
+  }
+
+  kindOf(path: string): Node['kind'] | undefined {
+    return this.#find(path)?.kind
+  }
+
+  /** Whether the path is a directory that is not empty. */
+  hasContent(path: string): boolean {
+    const node = this.#find(path)
+    return node?.kind === 'folder' && node.children.size > 0
+  }
+
+  /** The host file that holds the content of the regular file at `path`. */
+  contentOf(path: string): string | undefined {
+    const node = this.#find(path)
+    return node?.kind === 'file' ? contentFile(node.dir, node.content) : undefined
+  }
+
+  /** The absolute path without symlinks, as far as it exists. Undefined if there are too many. */
+  realpath(path: string): string | undefined {
+    const left = path.split('/').reverse()
+    let real = '/'
+    let links = 0
+    for (let name = left.pop(); name !== undefined; name = left.pop()) {
+      const next = posix.resolve(real, name)
+      const target = this.readlink(next)
+      if (target === undefined) real = next
+      else if (++links > MAX_SYMLINK_DEPTH) return undefined
+      else {
+        if (target.startsWith('/')) real = '/'
+        left.push(...target.split('/').reverse())
+      }
+    }
+    return real
   }
 
   /** The target of the symlink at `path`, if there is one. */
@@ -204,7 +255,8 @@ async function buildDirectory(
   { mode, children }: Directory,
   path: string,
   depth: number,
-  signal: AbortSignal | undefined
+  signal: AbortSignal | undefined,
+  reader: Reader | undefined
 ): Promise<number> {
   signal?.throwIfAborted()
   if (depth > MAX_DIR_DEPTH) throw new NightshiftError('NS_E_IMAGE', 'the image exceeds the directory depth limit')
@@ -213,7 +265,7 @@ async function buildDirectory(
   const others: (readonly [string, Exclude<Node, Directory>])[] = []
   for (const [name, node] of children) {
     bytes += Buffer.byteLength(name) + DIRENT_BYTES
-    if (node.kind === 'folder') bytes += await buildDirectory(node, join(path, name), depth + 1, signal)
+    if (node.kind === 'folder') bytes += await buildDirectory(node, join(path, name), depth + 1, signal, reader)
     else {
       if (node.kind === 'link') bytes += BLOCK_BYTES
       others.push([name, node])
@@ -231,6 +283,7 @@ async function buildDirectory(
   }
   // Keep it deletable by its owner.
   await chmod(path, mode | 0o700)
+  if (reader !== undefined && isPrivate(mode | 0o700)) await chown(path, reader.uid, reader.gid)
   return bytes
 }
 
@@ -255,8 +308,9 @@ async function linkOrCopy(file: File, to: string, signal: AbortSignal | undefine
 
 /** Streams the copy, because `copyFile` cannot be aborted when the disk fills up. */
 async function copy(from: string, to: string, signal: AbortSignal | undefined): Promise<number> {
-  const { mode, size } = await stat(from)
+  const { mode, size, uid, gid } = await stat(from)
   await pipeline(createReadStream(from), createWriteStream(to, { flags: 'wx' }), { signal })
   await chmod(to, mode)
+  if (process.getuid?.() === 0) await chown(to, uid, gid)
   return size
 }

@@ -30,7 +30,24 @@ export interface UnpackOptions {
   /** called for each entry before it is written; throws to stop */
   readonly chargeInode?: () => void
   /** the permissions to keep */
-  readonly modeOf?: (mode: number, uid: number) => number
+  readonly modeOf?: (mode: number) => number
+  readonly reader?: Reader | undefined
+}
+
+/** The user of a root node's containers. It becomes the owner of private files, which it could not read otherwise. */
+export interface Reader {
+  readonly uid: number
+  readonly gid: number
+}
+
+/** Whether only the owner may read or execute the file. */
+export function isPrivate(mode: number): boolean {
+  return ((mode >> 6) & 0o5 & ~mode) !== 0
+}
+
+/** The permissions that a file keeps. Its owner may read it, and execute it if anyone may, like root in Docker. */
+export function keptMode(mode: number): number {
+  return (mode | 0o400 | ((mode & 0o111) === 0 ? 0 : 0o100)) & MODE
 }
 
 /** Typical per-file disk overhead. */
@@ -154,7 +171,6 @@ interface TarEntry extends AsyncIterable<Uint8Array> {
     readonly name: string
     readonly type?: string | null
     readonly mode?: number
-    readonly uid?: number
     readonly pax?: object | null
     readonly mtime?: Date
     readonly size?: number
@@ -241,8 +257,8 @@ class LayerReader {
     }
   }
 
-  #modeOf({ header: { mode = MODE, uid = 0 } }: TarEntry): number {
-    return this.#options.modeOf?.(mode, uid) ?? mode & MODE
+  #modeOf({ header: { mode = MODE } }: TarEntry): number {
+    return (this.#options.modeOf ?? keptMode)(mode)
   }
 
   async #store(entry: TarEntry): Promise<number> {
@@ -256,7 +272,9 @@ class LayerReader {
         this.bytes += bytes.byteLength
         await file.appendFile(bytes)
       }
-      await file.chmod(this.#modeOf(entry))
+      const [mode, { reader }] = [this.#modeOf(entry), this.#options]
+      await file.chmod(mode)
+      if (reader !== undefined && isPrivate(mode)) await file.chown(reader.uid, reader.gid)
       await file.utimes(mtime, mtime)
     } finally {
       await file.close()

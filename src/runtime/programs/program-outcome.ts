@@ -12,6 +12,7 @@ import {
   lastLine
 } from '../failures.ts'
 import type { LogCapture } from '../log-capture.ts'
+import { withImageHint } from '../image-hint.ts'
 import { withNetworkHint } from '../network-hint.ts'
 import { collectResults, type ResultArea } from '../result-area.ts'
 
@@ -40,7 +41,7 @@ export async function programOutcome(end: ProgramEnd, context: OutcomeContext): 
   const logs = context.logs.kept
   const fail = (failure: Failure): TaskOutcome => ({
     ok: false,
-    ...withNetworkHint(failure, context.task, logs),
+    ...withImageHint(withNetworkHint(failure, context.task, logs), context.task, logs),
     usage: end.usage,
     logs
   })

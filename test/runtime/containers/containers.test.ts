@@ -11,7 +11,7 @@ import { type EngineInfo, socketCandidates } from '../../../src/runtime/containe
 import { type ContainerPlan, containerSpec } from '../../../src/runtime/containers/container-spec.ts'
 import type { ImageStore } from '../../../src/runtime/containers/image-store.ts'
 import { TaskImages } from '../../../src/runtime/containers/task-images.ts'
-import { entryCommands } from '../../../src/runtime/task-layout.ts'
+import { entryCommands } from '../../../src/runtime/entry-commands.ts'
 import { DEFAULT_IMAGE_RULES } from '../../../src/model/owner-rules.ts'
 import type { Task } from '../../../src/model/task.ts'
 import { makeImage, tar } from '../../containers/support/image.ts'

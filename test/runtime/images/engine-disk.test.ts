@@ -3,6 +3,7 @@ import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { SETUP_LABEL } from '../../../src/runtime/containers/engine-archive.ts'
 import { EngineImageStore } from '../../../src/runtime/containers/engine-image-store.ts'
 import { type ContainerEngine, containerdRootDir, type EngineInfo } from '../../../src/runtime/containers/engine.ts'
 import type { ReadyImage } from '../../../src/runtime/containers/image-store.ts'
@@ -60,7 +61,10 @@ describe.each([
 ])('an engine, %s,', (_, info, copies, kept) => {
   const storeWith = (bytes: () => number, dataDir: string): EngineImageStore => {
     const api = {
-      getImage: () => ({ inspect: () => Promise.resolve({ Id: 'id', Size: bytes() }) }),
+      getImage: () => ({
+        inspect: () =>
+          Promise.resolve({ Id: 'id', Size: bytes(), Config: { Labels: { [SETUP_LABEL]: '{"volumes":[]}' } } })
+      }),
       listImages: () => Promise.resolve([{ RepoTags: ['localhost/nightshift/image:key'], Size: bytes(), Created: 0 }])
     }
     return new EngineImageStore({ api, info: { ...info, dataDir } } as unknown as ContainerEngine, scratch())
@@ -125,7 +129,7 @@ it('stops streaming a layer when the engine disk is full', async () => {
   const content = {
     from: 'c',
     sender: 'c',
-    config: new Uint8Array(),
+    config: Buffer.from('{}'),
     diffIds: [''],
     layer,
     keep: () => {},

@@ -6,6 +6,7 @@ import { buffer } from 'node:stream/consumers'
 import { gzipSync } from 'node:zlib'
 import { expect, it } from 'vitest'
 import { DEFAULT_IMAGE_RULES } from '../../../src/model/owner-rules.ts'
+import { SETUP_LABEL } from '../../../src/runtime/containers/engine-archive.ts'
 import { EngineImageStore } from '../../../src/runtime/containers/engine-image-store.ts'
 import type { ContainerEngine } from '../../../src/runtime/containers/engine.ts'
 import { DirectoryImageStore } from '../../../src/runtime/containers/directory-image-store.ts'
@@ -45,7 +46,10 @@ async function flatten(...layers: Layer[]): Promise<Buffer> {
   let input: Buffer | undefined
   const api = {
     listImages: () => Promise.resolve([]),
-    getImage: () => (input === undefined ? getImage() : { inspect: () => ({ Id: 'id' }) }),
+    getImage: () =>
+      input === undefined
+        ? getImage()
+        : { inspect: () => ({ Id: 'id', Config: { Labels: { [SETUP_LABEL]: '{"volumes":[]}' } } }) },
     loadImage: async (archive: Readable) => {
       input = await buffer(archive)
       return Readable.from([])
@@ -97,14 +101,14 @@ it.each<[string, string, ...Layer[]]>([
   expect([...canonicalModes(await flatten(...layers)).keys()]).toContain(path)
 })
 
-it("keeps an ordinary user's files readable and root's private, reproducibly", async () => {
+it('makes private files readable, reproducibly', async () => {
   const packed = (owner: number, mode: string, name: string): Buffer =>
     execFileSync('tar', ['-c', `--owner=${owner}`, `--mode=${mode}`, `--transform=s/.*/${name}/`, 'package.json'])
   const layers = [packed(1000, '700', 'tool'), packed(0, '000', 'shadow')]
   const layer = await flatten(...layers)
   expect(Object.fromEntries(canonicalModes(layer))).toMatchObject({
     tool: '-rwxr-xr-x',
-    shadow: '-r--------',
+    shadow: '-r--r--r--',
     tmp: 'drwxrwxrwt'
   })
   expect(layer.equals(await flatten(...layers))).toBe(true)

@@ -1,0 +1,79 @@
+import { open } from 'node:fs/promises'
+import { basename, extname, join } from 'node:path/posix'
+import { pathProblem } from '../model/paths.ts'
+import type { Task, TaskIo } from '../model/task.ts'
+import type { TaskDirs } from './task-dirs.ts'
+import { APP_DIR } from './task-layout.ts'
+
+type Command = readonly string[]
+
+/** Programs to try, in order, by the extension of the entry script. */
+const INTERPRETERS: Readonly<Record<string, readonly string[]>> = {
+  '.py': ['python3', 'python'],
+  '.sh': ['sh'],
+  '.js': ['node'],
+  '.mjs': ['node'],
+  '.rb': ['ruby'],
+  '.pl': ['perl']
+}
+
+/** Linux reads no more of a `#!` line. */
+const MAX_SHEBANG_BYTES = 256
+
+/**
+ * Commands that run a task's entry script, best first. The image's own entrypoint is not used.
+ * @param dirs of the task
+ */
+export async function entryCommandsOf({ entrypoint }: Task, { mounts }: TaskDirs): Promise<readonly Command[]> {
+  const app = mounts.find(({ target }) => target === APP_DIR)
+  const isRead = app !== undefined && isShellScript(entrypoint) && pathProblem(entrypoint) === undefined
+  return entryCommands(entrypoint, isRead ? await headOf(join(app.host, entrypoint)).catch(() => '') : '')
+}
+
+/** @param head the beginning of the script */
+export function entryCommands(entrypoint: string, head = ''): readonly Command[] {
+  const path = `${APP_DIR}/${entrypoint}`
+  const byExtension = INTERPRETERS[extname(entrypoint).toLowerCase()]
+  if (byExtension === undefined) return [[path]]
+  const [program, ...args] = isShellScript(entrypoint) ? shebangOf(head) : []
+  // `#!/bin/bash` also finds a bash that is installed elsewhere
+  const named = program === undefined ? [] : [...new Set([program, basename(program)])]
+  return [...named.map(name => [name, ...args, path]), ...byExtension.map(name => [name, path])]
+}
+
+/** The interpreter of a `#!` line and its arguments. It resolves `env`, whose failure would look like the script's. */
+export function shebangOf(head: string): Command {
+  const [, program, argument = ''] = /^#![ \t]*([^\s\0]+)[ \t]*([^\n\0]*)/.exec(head) ?? []
+  if (program === undefined) return []
+  const words = argument.split(/\s+/).filter(Boolean)
+  if (basename(program) !== 'env') return [program, ...words]
+  const command = words[0] === '-S' ? words.slice(1) : words
+  // options, variables and quotes are left to env
+  return /^-|=/.test(command[0] ?? '') || /["'\\$]/.test(argument) ? [program, argument.trim()] : command
+}
+
+/** Whether the extension selects the interpreter, whatever the `#!` line says. */
+export function interpretersByExtension(entrypoint: string): readonly string[] | undefined {
+  return isShellScript(entrypoint) ? undefined : INTERPRETERS[extname(entrypoint).toLowerCase()]
+}
+
+/** Warns in the task's log before `sh` stands in for the script's interpreter, since it can give other results. */
+export function noteFallback(commands: readonly Command[], next: Command, { onLog }: Pick<TaskIo, 'onLog'>): void {
+  const [[wanted = ''] = []] = commands
+  if (next[0] === 'sh' && basename(wanted) !== 'sh')
+    onLog?.('stderr', `nightshift: the script's interpreter ${wanted} is missing, so sh runs it\n`)
+}
+
+function isShellScript(entrypoint: string): boolean {
+  return extname(entrypoint).toLowerCase() === '.sh'
+}
+
+async function headOf(path: string): Promise<string> {
+  const file = await open(path)
+  try {
+    const { buffer, bytesRead } = await file.read(Buffer.alloc(MAX_SHEBANG_BYTES), 0, MAX_SHEBANG_BYTES, 0)
+    return buffer.toString('utf8', 0, bytesRead)
+  } finally {
+    await file.close()
+  }
+}
