@@ -69,6 +69,16 @@ export class Apt {
     await rm(debs, { recursive: true })
   }
 
+  /**
+   * Returns a directory of recent package indexes.
+   * @throws NS_E_IMAGE if they lack one of the packages
+   */
+  async freshLists(names: readonly string[]): Promise<string> {
+    if (this.#lists.length === 0 && !(await areFresh(SYSTEM_LISTS))) await this.#updateIndexes()
+    await this.#resolve(names)
+    return this.#lists.length === 0 ? SYSTEM_LISTS : join(this.#options.cacheDir, 'apt', 'lists')
+  }
+
   async #resolve(names: readonly string[]): Promise<readonly DebianPackage[]> {
     const { cacheDir, signal } = this.#options
     const status = join(cacheDir, 'apt', 'empty-status')

@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { createReadStream, createWriteStream } from 'node:fs'
 import { mkdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { Transform } from 'node:stream'
+import { type Readable, Transform } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { createGzip } from 'node:zlib'
 import { NightshiftError } from '../../../model/errors.ts'
@@ -13,6 +13,7 @@ import { createScratchDirectory } from '../../../fs/scratch-directory.ts'
 import { packArchive } from '../archive.ts'
 import { formatReference, parseReference } from '../references.ts'
 import { Apt, type BuildProgressReporter } from './debian.ts'
+import { INSTALL_VERSION, installDebian } from './debian-install.ts'
 import { dirState, MODEL_VARIABLES, placeModel } from './models.ts'
 import { installNpm } from './npm.ts'
 import { placePackageFiles } from './package-files.ts'
@@ -46,7 +47,8 @@ interface Layer extends ImagePart {
 interface Step {
   /** cache key over all its inputs */
   readonly key: string
-  readonly make: (root: string) => Promise<void>
+  /** fills the empty directory `root`, or returns the path of a tar with the layer */
+  readonly make: (root: string) => Promise<string | void>
 }
 
 const SHELL = ['busybox-static']
@@ -133,18 +135,10 @@ export class ImageBuilder {
     await this.#withWorkDir(async work => await placePackageFiles(files, target, work, sources))
   }
 
-  async #steps({ debian, python, npm, files, models, script, texts, dir }: Recipe): Promise<readonly Step[]> {
+  async #steps(recipe: Recipe): Promise<readonly Step[]> {
+    const { python, npm, files, models, script, texts, dir } = recipe
     const system = await systemName()
-    const packages = [...new Set([...SHELL, ...(python === undefined ? [] : PYTHON), ...debian])].sort()
-    const steps: Step[] = [
-      {
-        key: keyOf('debian', ROOT_LAYOUT_VERSION, system, packages),
-        make: async root => {
-          await this.#apt.unpack(packages, root)
-          await finishRoot(root, this.#options.signal)
-        }
-      }
-    ]
+    const steps = [this.#debianStep(recipe, system)]
     if (python !== undefined)
       steps.push({
         key: keyOf('python', system, texts[python], ...(REFERENCES_LOCAL_FILES.test(texts[python] ?? '') ? [dir] : [])),
@@ -176,6 +170,26 @@ export class ImageBuilder {
         }
       })
     return steps
+  }
+
+  #debianStep({ debian, python, install }: Recipe, system: string): Step {
+    const wanted = [...(python === undefined ? [] : PYTHON), ...debian]
+    const { signal } = this.#options
+    if (install === 'full') {
+      const packages = [...new Set([...wanted, ...(python === undefined ? [] : ['python-is-python3'])])].sort()
+      return {
+        key: keyOf('debian-full', INSTALL_VERSION, system, packages),
+        make: async root => await installDebian(packages, root, { ...this.#options, apt: this.#apt })
+      }
+    }
+    const packages = [...new Set([...SHELL, ...wanted])].sort()
+    return {
+      key: keyOf('debian', ROOT_LAYOUT_VERSION, system, packages),
+      make: async root => {
+        await this.#apt.unpack(packages, root)
+        await finishRoot(root, signal)
+      }
+    }
   }
 
   async #runScript(
@@ -210,9 +224,12 @@ export class ImageBuilder {
     return await this.#withWorkDir(async work => {
       const root = join(work, 'root')
       await mkdir(root)
-      await step.make(root)
+      const tar = await step.make(root)
       const packed = join(work, 'layer.tar.gz')
-      const layer = await packLayer(root, packed, this.#options)
+      const layer =
+        typeof tar === 'string'
+          ? await compressLayer(createReadStream(tar), (await stat(tar)).size, packed, this.#options)
+          : await packLayer(root, packed, this.#options)
       await rename(packed, this.#archiveOf(step.key))
       await writeFile(join(work, 'layer.json'), JSON.stringify(layer))
       await rename(join(work, 'layer.json'), this.#recordOf(step.key))
@@ -253,15 +270,9 @@ export class ImageBuilder {
 }
 
 /** Packs a directory reproducibly. */
-async function packLayer(root: string, file: string, { signal, report }: BuilderOptions): Promise<Layer> {
+async function packLayer(root: string, file: string, options: BuilderOptions): Promise<Layer> {
+  const { signal } = options
   const total = Number.parseInt(await runOrThrow('du', ['-sb', root], { signal, what: 'measuring a layer' }))
-  let done = 0
-  const progress = (): void => {
-    // the archive is a little larger than the files in it
-    report('packing', { done: Math.min(done, total), total })
-  }
-  progress()
-  const timer = setInterval(progress, 1000)
   const tar = spawn(
     'tar',
     [
@@ -271,10 +282,27 @@ async function packLayer(root: string, file: string, { signal, report }: Builder
     { stdio: ['ignore', 'pipe', 'inherit'] }
   )
   const ended = once(tar, 'close') as Promise<[number | null]>
+  const layer = await compressLayer(tar.stdout, total, file, options)
+  const [code] = await ended
+  if (code !== 0) throw new NightshiftError('NS_E_IMAGE', `tar ended with ${String(code)} while it packed a layer`)
+  return layer
+}
+
+/** @param total about the size of the tar */
+async function compressLayer(
+  tar: Readable,
+  total: number,
+  file: string,
+  { signal, report }: BuilderOptions
+): Promise<Layer> {
+  let done = 0
+  const progress = (): void => report('packing', { done: Math.min(done, total), total })
+  progress()
+  const timer = setInterval(progress, 1000)
   const [plain, packed] = [createHash('sha256'), createHash('sha256')]
   let size = 0
   await pipeline(
-    tar.stdout,
+    tar,
     tap(bytes => {
       plain.update(bytes)
       done += bytes.length
@@ -288,8 +316,6 @@ async function packLayer(root: string, file: string, { signal, report }: Builder
     createWriteStream(file),
     { signal }
   ).finally(() => clearInterval(timer))
-  const [code] = await ended
-  if (code !== 0) throw new NightshiftError('NS_E_IMAGE', `tar ended with ${String(code)} while it packed a layer`)
   return { sha256: packed.digest('hex'), size, diffId: plain.digest('hex') }
 }
 

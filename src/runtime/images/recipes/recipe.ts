@@ -78,6 +78,11 @@ const RecipeSchema = Type.Object(
       default: [],
       description: 'Debian packages; dependencies are included'
     }),
+    install: Type.Optional(
+      Type.Literal('full', {
+        description: 'install the essential packages too, and run maintainer scripts; default: only unpack'
+      })
+    ),
     python: Type.Optional(Type.String({ maxLength: 1024, description: 'a requirements file beside this one' })),
     npm: Type.Array(Type.String({ maxLength: 256, pattern: `^${NPM}$` }), {
       maxItems: 1024,
@@ -204,6 +209,12 @@ function parse(text: string, file: string): unknown {
   } catch (cause) {
     throw new NightshiftError('NS_E_IMAGE', `${file} is not JSON`, { cause })
   }
+}
+
+/** Advice for a program that fails in the recipe's image, if the way it was built may be the cause. */
+export function installAdvice(recipe: Recipe | undefined): string | undefined {
+  if (recipe === undefined || recipe.install === 'full' || recipe.debian.length === 0) return undefined
+  return `if a program of the image lacks a file or shell, add "install": "full" to ${join(recipe.dir, RECIPE)}`
 }
 
 /** Prefix of images that are built locally from the recipe in the app's directory. */
