@@ -32,9 +32,10 @@ export function openHttp(location: HttpLocation, { dispatcherUntil }: Connection
       // fetch wraps network errors and SSRF guard rejections
       throw (error as Error).cause ?? error
     })
-    if (response.ok) return response
-    await response.body?.cancel()
     const { status } = response
+    // the body of any other 2xx response is not the file
+    if (status === 200 || status === 203 || (status === 206 && 'range' in headers)) return response
+    await response.body?.cancel()
     // transient, so retryable
     if (status >= 500 || status === 429 || status === 408)
       throw Object.assign(new Error(`its server answered ${status}`), { response })
@@ -77,6 +78,7 @@ export const notWritable = (): NightshiftError =>
   })
 
 const REASONS: Readonly<Record<number, string>> = {
+  202: 'its server answered 202 instead of sending the file, which is not ready or needs a browser',
   401: 'it asks for the user name and password of a secret of type "http", or refuses them',
   403: 'access is denied',
   404: 'there is no such file',

@@ -1,3 +1,4 @@
+import { hash } from 'node:crypto'
 import { Readable } from 'node:stream'
 import {
   AbortMultipartUploadCommand,
@@ -6,10 +7,13 @@ import {
   HeadObjectCommand,
   ListMultipartUploadsCommand,
   ListObjectsV2Command,
+  type ListObjectsV2Request,
   NoSuchKey,
   NotFound,
+  PutObjectCommand,
   S3Client,
-  type S3ServiceException
+  type S3ServiceException,
+  UploadPartCommand
 } from '@aws-sdk/client-s3'
 import { Upload } from '@aws-sdk/lib-storage'
 import { NightshiftError } from '../../model/errors.ts'
@@ -24,6 +28,7 @@ import type { RemoteStore } from './store-types.ts'
 
 type S3Location = Extract<ResolvedLocation, { readonly kind: 's3' }>
 type Command = Parameters<S3Client['send']>[0]
+type PageStart = Pick<ListObjectsV2Request, 'ContinuationToken' | 'StartAfter'>
 
 /** Minimum upload part size. S3 allows 10,000 parts, so large files need larger ones. */
 const PART_BYTES = 8 * 1024 * 1024
@@ -82,6 +87,7 @@ function clientFor({ region, endpoint, login }: S3Location, { httpAgent, httpsAg
   return Object.assign(client, {
     send: async (command: Command, options: { readonly abortSignal: AbortSignal }) => {
       checkParamLengths(command)
+      addContentMd5(command)
       sendInPieces(command)
       limitResponse(command, options.abortSignal)
       return await send(command, options)
@@ -93,6 +99,13 @@ function clientFor({ region, endpoint, login }: S3Location, { httpAgent, httpsAg
 function checkParamLengths({ input }: Command): void {
   if (Object.values(input).some(value => typeof value === 'string' && value.length > MAX_PARAM_CHARS))
     throw badResponse('a very long name or token')
+}
+
+/** A bucket with Object Lock refuses an upload without a checksum. Many services know no newer one. */
+function addContentMd5(command: object): void {
+  if (!(command instanceof PutObjectCommand || command instanceof UploadPartCommand)) return
+  const { input } = command
+  if (input.Body instanceof Uint8Array) input.ContentMD5 = hash('md5', input.Body, 'base64')
 }
 
 /** Node counts one long write as inactivity, so parts would always time out on a slow connection. */
@@ -214,10 +227,10 @@ function s3Bucket(Bucket: string, client: S3Client): Bucket {
   }
 
   /** Returns a clone, since substrings would retain the whole response while the next page loads. */
-  async function pageOf(Prefix: string, ContinuationToken: string | undefined, abortSignal: AbortSignal) {
+  async function pageOf(Prefix: string, start: PageStart, abortSignal: AbortSignal) {
     // some services default to larger pages
-    const query = new ListObjectsV2Command({ Bucket, Prefix, ContinuationToken, MaxKeys: 1000 })
-    const { Contents = [], NextContinuationToken: next } = await client.send(query, { abortSignal })
+    const query = new ListObjectsV2Command({ Bucket, Prefix, ...start, MaxKeys: 1000 })
+    const { Contents = [], IsTruncated, NextContinuationToken: token = '' } = await client.send(query, { abortSignal })
     // nested tags would parse as an object
     const objects = Contents.map(({ Key = '', Size = 0, ETag }) => ({
       key: Key,
@@ -225,6 +238,12 @@ function s3Bucket(Bucket: string, client: S3Client): Bucket {
       version: typeof ETag === 'string' ? ETag : undefined
     }))
     if (objects.some(({ size }) => !Number.isSafeInteger(size) || size < 0)) throw badResponse('an invalid object size')
+    // some services repeat their first page if asked to start after a key
+    if (objects.some(({ key }) => key === start.StartAfter)) throw badResponse('the same page of its list again')
+    if (!(IsTruncated ?? token !== '')) return structuredClone({ objects, next: undefined })
+    // some services leave out the token
+    const next: PageStart = token === '' ? { StartAfter: objects.at(-1)?.key } : { ContinuationToken: token }
+    if (token === '' && objects.length === 0) throw badResponse('an incomplete list, and no way to continue it')
     return structuredClone({ objects, next })
   }
   return {
@@ -238,12 +257,11 @@ function s3Bucket(Bucket: string, client: S3Client): Bucket {
       }
     },
     async *list(Prefix, abortSignal) {
-      let next: string | undefined
-      do {
-        const page = await pageOf(Prefix, next, abortSignal)
-        next = page.next
+      for (let start: PageStart | undefined = {}; start !== undefined;) {
+        const page = await pageOf(Prefix, start, abortSignal)
+        start = page.next
         yield page.objects
-      } while (next !== undefined)
+      }
     },
     async read({ key: Key, version: IfMatch }, start, abortSignal) {
       const query = new GetObjectCommand({ Bucket, Key, IfMatch, ...(start > 0 ? { Range: `bytes=${start}-` } : {}) })

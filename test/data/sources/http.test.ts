@@ -56,6 +56,14 @@ describe('the HTTP source', () => {
     return { file, data }
   }
 
+  it.each([201, 202, 204, 206])('does not take a response with status %i for the file', async status => {
+    answer = (_, response) => response.writeHead(status).end()
+    await expect(fetched('/a.txt')).rejects.toMatchObject({
+      code: 'NS_E_INPUT_UNREADABLE',
+      message: expect.stringContaining(String(status)) as string
+    })
+  })
+
   /** Drops the connection halfway and completes the content on the retry. */
   const interruptedHandler =
     ({ ranges = true, headers = () => ({ etag: '"1"' }) as Record<string, string> }) =>

@@ -1,4 +1,4 @@
-import { randomBytes } from 'node:crypto'
+import { hash, randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { Socket } from 'node:net'
 import { buffer } from 'node:stream/consumers'
@@ -311,4 +311,47 @@ it('resumes a read on a server that ignores ranges', async () => {
   const { signal } = new AbortController()
   const reads = (await store.list(signal)).map(async file => String(await buffer(file.open(4, signal))))
   expect(await Promise.all(reads)).toEqual(['ef'])
+})
+
+/** Lists five keys in pages of two. */
+async function listedWith(ending: (isTruncated: boolean) => string, knowsStartAfter = true) {
+  const { connections, endpoint } = await startService(({ url }, response) => {
+    const after = new URL(url!, 'http://localhost').searchParams.get('start-after') ?? ''
+    const rest = ['a', 'b', 'c', 'd', 'e'].filter(key => !knowsStartAfter || key > after)
+    const page = rest.slice(0, 2).map(key => `<Contents><Key>${key}</Key></Contents>`)
+    response.end(`<ListBucketResult>${page.join('')}${ending(rest.length > 2)}</ListBucketResult>`)
+  })
+  const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
+  return (await store.list(deadline(30_000))).map(({ path }) => path).join('')
+}
+
+it.each(['', '<NextContinuationToken/>'])('lists all pages of a service whose token is "%s"', async token => {
+  expect(await listedWith(isTruncated => `<IsTruncated>${isTruncated}</IsTruncated>${token}`)).toBe('abcde')
+})
+
+it('ignores the token of a complete listing', async () => {
+  const ending = '<IsTruncated>false</IsTruncated><NextContinuationToken>x</NextContinuationToken>'
+  expect(await listedWith(() => ending)).toBe('ab')
+})
+
+it('refuses a truncated listing that cannot be continued', async () => {
+  const listed = listedWith(() => '<IsTruncated>true</IsTruncated>', false)
+  await expect(listed).rejects.toMatchObject({ code: 'NS_E_INPUT_UNREADABLE' })
+})
+
+it.each([
+  [0, 1],
+  [5, 1],
+  [9 * 2 ** 20, 2]
+])('sends Content-MD5 with each part of %i bytes', async (size, parts) => {
+  const matches: boolean[] = []
+  const { connections, endpoint } = await startService((request, response) => {
+    void buffer(request).then(body => {
+      if (request.method === 'PUT') matches.push(request.headers['content-md5'] === hash('md5', body, 'base64'))
+      response.writeHead(200, { etag: '"1"' }).end('<Result><UploadId>1</UploadId></Result>')
+    })
+  })
+  const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
+  await store.write('a', streamOf(randomBytes(size)), size, deadline(60_000))
+  expect(matches).toEqual(Array<boolean>(parts).fill(true))
 })
