@@ -67,7 +67,7 @@ const located = {
   actual: Text
 }
 
-/** The measured noise of a column. Without a name, it is that of the whole file. */
+/** Tolerances that cover the measured noise of a column with a margin. Without a name, those of the whole file. */
 const NoiseSchema = Type.Object({ column: Type.Optional(Text), ...closeness }, { additionalProperties: false })
 export type Noise = Static<typeof NoiseSchema>
 

@@ -2,7 +2,7 @@ import type { Closeness, CompareRule, CompareRules, Difference, Noise } from './
 import { throughCommandOf } from './through-commands.ts'
 
 /** Other chunks will differ by more than the few that were seen. */
-const MARGIN = { relative: 10, absolute: 100, decibels: 3 } as const
+const PSNR_MARGIN = 3
 /** Looser rules would verify nothing. */
 const MAX_RELATIVE = 0.5
 const MIN_PSNR = 6
@@ -47,7 +47,7 @@ function ruleFor({ format, noise, psnr }: Difference): CompareRule | undefined {
     return rule && through !== undefined ? { through, ...rule } : rule
   }
   if (through !== undefined) return { through }
-  const lowered = Math.min(Math.floor(psnr ?? 0) - MARGIN.decibels, 200)
+  const lowered = Math.min(Math.floor(psnr ?? 0) - PSNR_MARGIN, 200)
   return lowered >= MIN_PSNR ? { psnr: lowered } : undefined
 }
 
@@ -55,10 +55,10 @@ function ruleFor({ format, noise, psnr }: Difference): CompareRule | undefined {
 export function ruleForNoise(noise: readonly Noise[]): CompareRule | undefined {
   let rule: CompareRule = {}
   for (const { column, relative = 0, absolute = 0 } of noise) {
-    if (2 * relative > MAX_RELATIVE) return undefined
+    if (relative > MAX_RELATIVE) return undefined
     const closeness = {
-      ...(relative > 0 ? { relative: Math.min(roundUp(MARGIN.relative * relative), MAX_RELATIVE) } : {}),
-      ...(absolute > 0 ? { absolute: roundUp((relative > 0 ? MARGIN.relative : MARGIN.absolute) * absolute) } : {})
+      ...(relative > 0 ? { relative: roundUp(relative) } : {}),
+      ...(absolute > 0 ? { absolute: roundUp(absolute) } : {})
     }
     rule = widened(rule, column === undefined ? closeness : { columns: { [column]: closeness } })
   }
@@ -68,7 +68,7 @@ export function ruleForNoise(noise: readonly Noise[]): CompareRule | undefined {
 /** The next of 1, 2, 5, 10 and so on. */
 function roundUp(value: number): number {
   const exponent = Math.floor(Math.log10(value))
-  return [1, 2, 5, 10].map(digits => Number(`${digits}e${exponent}`)).find(round => round >= value) ?? value
+  return [1, 2, 5, 10].map(digits => Number(`${digits}e${exponent}`)).find(round => round >= 0.999 * value) ?? value
 }
 
 /** A rule that accepts what either accepts. */
@@ -85,7 +85,7 @@ export function widened(old: CompareRule, added: CompareRule): CompareRule {
   }
 }
 
-function looser(a: Closeness, b: Closeness): Closeness {
+export function looser(a: Closeness, b: Closeness): Closeness {
   const keys = (['relative', 'absolute'] as const).filter(key => (a[key] ?? b[key]) !== undefined)
   return Object.fromEntries(keys.map(key => [key, Math.max(a[key] ?? 0, b[key] ?? 0)]))
 }

@@ -65,7 +65,7 @@ async function testOn(
     images: importedImagesIfAvailable(command.data, TERMINAL)
   })
   try {
-    const { first, failure, problems, machineDifferences, proposal } = await runRepeatedly(
+    const { first, failure, problems, machineDifferences, proposal, tighter } = await runRepeatedly(
       TERMINAL,
       sandbox,
       manifest,
@@ -100,6 +100,7 @@ async function testOn(
         out: command.out ?? null,
         machineDifferences,
         proposal,
+        tighter,
         error: error === undefined ? undefined : { code: error.code, message: error.message }
       })
     else {
@@ -113,6 +114,10 @@ async function testOn(
         say(`warning: with other cores or numeric kernels, ${difference}`)
       if (proposal !== undefined)
         say(`to accept these differences, put this in manifest.json: ${JSON.stringify(proposal).slice(1, -1)}`)
+      if (tighter !== undefined)
+        say(
+          `the measured noise allows a tighter check. Put this in manifest.json: "compare": ${JSON.stringify(tighter)}`
+        )
       for (const file of files) print(`  ${file.path}  ${formatBytes(file.size)}`)
       say(
         `took ${usage.wallMs} ms, ${usage.cpuMs} ms of CPU, ${formatBytes(usage.peakMemoryBytes)} of memory` +

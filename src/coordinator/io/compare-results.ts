@@ -1,5 +1,6 @@
 import { compareRulesOf, ignoredFileTest } from '../../data/compare/rules.ts'
-import { type ComparedFile, runComparator } from '../../data/compare/run-comparator.ts'
+import { runComparator } from '../../data/compare/run-comparator.ts'
+import { type ComparedFile, hasShell, type ThroughSandbox } from '../../data/compare/through.ts'
 import type { FileRef } from '../../model/files.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { ResultsChecked } from '../events.ts'
@@ -7,6 +8,8 @@ import type { Job } from '../job-state.ts'
 import { comparesContent } from '../verification/comparability.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { engineLimits } from './run-engine.ts'
+import { runBlock } from './run-block.ts'
+import { appLimits } from '../scheduling/task.ts'
 import type { CoordinatorEffect } from '../effects.ts'
 import { blobInputs } from '../../data/blocks/task-files.ts'
 
@@ -27,17 +30,59 @@ export async function compareStoredResults(
   const { id, spec } = job.record
   const executor = io.executors.get('host')
   if (executor === undefined) return { text: 'it has no sandbox for programs of the machine' }
-  const withContent = async (files: readonly FileRef[]): Promise<readonly ComparedFile[]> =>
-    (await blobInputs(files, io.blobs)).map((input, i) => ({ ...input, sha256: files[i]?.sha256 ?? '' }))
   const settings = {
     rules: compareRulesOf(spec.app.manifest),
     tolerance: comparesContent(job) ? spec.config.tolerance : 0
   }
   const limits = engineLimits(Math.max(MIN_TIMEOUT_S, spec.config.taskTimeout))
-  const run = { id: `${id}-compare-${chunk}`, executor, settings, limits, signal }
-  const comparison = await runComparator(run, await withContent(baseline), await withContent(other))
-  const severity = comparison.largest[0]?.severity ?? 'yes'
-  return { verdict: severity === 'different' ? 'no' : severity, comparison }
+  const printed = io.locks.openStep(id, io.blobs)
+  try {
+    const sandbox = throughSandbox(io, job, chunk, printed, signal)
+    const run = { id: `${id}-compare-${chunk}`, executor, sandbox, settings, limits, signal }
+    const comparison = await runComparator(run, await withContent(io, baseline), await withContent(io, other))
+    const severity = comparison.largest[0]?.severity ?? 'yes'
+    return { verdict: severity === 'different' ? 'no' : severity, comparison }
+  } finally {
+    printed.close()
+  }
+}
+
+async function withContent({ blobs }: CoordinatorIo, files: readonly FileRef[]): Promise<readonly ComparedFile[]> {
+  return (await blobInputs(files, blobs)).map((input, i) => ({ ...input, sha256: files[i]?.sha256 ?? '' }))
+}
+
+function throughSandbox(
+  io: CoordinatorIo,
+  { record: { id, spec } }: Job,
+  chunk: number,
+  printed: ReturnType<CoordinatorIo['locks']['openStep']>,
+  signal: AbortSignal
+): ThroughSandbox | string {
+  const { platform } = spec.app.manifest
+  if (!hasShell(platform)) return `an app on ${platform} has no shell`
+  if (!io.executors.has(platform)) return `this coordinator has no platform ${platform}`
+  const taskId = `${id}-through-${chunk}`
+  const limits = appLimits(spec)
+  return {
+    run: async (extraInputs, collect) =>
+      await runBlock(io, {
+        id: taskId,
+        isThrough: true,
+        block: spec.app,
+        images: spec.images,
+        input: { directory: 'TASK_DIR', files: [] },
+        output: 'TASK_RESULTS_DIR',
+        extraInputs,
+        env: { kind: 'app', params: spec.params.app, jobId: id, taskId },
+        limits: { ...limits, wallMs: Math.max(limits.wallMs, MIN_TIMEOUT_S * 1000) },
+        signal,
+        collect
+      }),
+    keep: async ({ path, data }) => {
+      const { size, sha256 } = await printed.put(data, { signal })
+      return { path, size, sha256, content: await io.blobs.content(sha256) }
+    }
+  }
 }
 
 const MAX_LOGGED_FILES = 16

@@ -1,4 +1,5 @@
 import { blobInputs, blockEnvironment, type EnvironmentInput } from '../../data/blocks/task-files.ts'
+import { asThroughTask } from '../../data/compare/through.ts'
 import { cancelledFailure, withoutRun } from '../../runtime/failures.ts'
 import { type Block, checkpointSettingsOf, secretsOf } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
@@ -18,6 +19,8 @@ export interface BlockRun
   readonly env: EnvironmentInput
   /** images of the job's blocks, by block hash */
   readonly images: JobSpec['images']
+  /** runs the `through` commands of the app instead of its entrypoint, without its secrets */
+  readonly isThrough?: boolean
 }
 
 /**
@@ -40,7 +43,7 @@ export async function runBlock(io: CoordinatorIo, run: BlockRun): Promise<TaskOu
       }
     )
   }
-  const secrets = secretsOf(block)
+  const secrets = run.isThrough === true ? [] : secretsOf(block)
   const record = io.state.jobs.get(run.env.jobId)?.record
   const user = record?.user
   // recheck: jobs survive restarts, and the owner may have restarted to disallow such containers
@@ -65,6 +68,12 @@ export async function runBlock(io: CoordinatorIo, run: BlockRun): Promise<TaskOu
     ...platformSettingsOf(block, run.images)
   }
   const imagePart = (part: ImagePart): Promise<AsyncIterable<Uint8Array>> => Promise.resolve(io.images.part(part))
+  if (run.isThrough === true)
+    return await runQueuedForUser(executor, user ?? '', asThroughTask(task), {
+      signal: run.signal,
+      collect: run.collect,
+      imagePart
+    })
   // a run that checks an untrusted worker starts with an empty cache, as that worker did
   const isCheck = manifest.type === 'app' && record?.spec.config.trust !== 'local'
   const hasCache = user !== undefined && !isCheck && block.isMembersContainer !== true

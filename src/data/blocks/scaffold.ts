@@ -14,7 +14,6 @@ import { addFile } from '../../fs/replace-file.ts'
 import type { ExampleChunk } from './block-directory.ts'
 import { makeDirectory } from '../../fs/ownership.ts'
 import { fileText } from '../../fs/read-file.ts'
-import { DEFAULT_TOLERANCE } from '../../model/comparison.ts'
 
 interface ScaffoldOptions {
   readonly name: string
@@ -205,9 +204,8 @@ Counts lines and words of a text, one chunk per task.
 }
 
 /** Native numeric code rounds differently from one CPU to the next. WebAssembly does not. */
-function determinismOn(platform: string | undefined): Pick<Manifest, 'determinism' | 'compare'> {
-  if (platform !== 'docker') return { determinism: 'bitwise' }
-  return { determinism: 'fuzzy', compare: { '*': { tolerance: DEFAULT_TOLERANCE } } }
+function determinismOn(platform: string | undefined): Pick<Manifest, 'determinism'> {
+  return { determinism: platform === 'docker' ? 'fuzzy' : 'bitwise' }
 }
 
 const PARTITIONER: Skeleton = {

@@ -1,22 +1,16 @@
 import { join } from 'node:path'
-import {
-  type CompareSettings,
-  type Comparison,
-  type Difference,
-  MAX_DIFFERENCE_CHARS,
-  MAX_REPORTED_FILES,
-  relativeSize,
-  SEVERITIES
-} from '../../model/comparison.ts'
+import type { CompareSettings, Comparison, Difference } from '../../model/comparison.ts'
 import { compareGzip } from './archives/gzip.ts'
 import { compareTar } from './archives/tar.ts'
 import { compareZip } from './archives/zip.ts'
+import { FileFindings, joined } from './findings.ts'
+import { GZIPPED_FORMATS, throughFormatOf } from './formats.ts'
 import { containerOf } from './media/containers.ts'
 import { compareMedia } from './media/media.ts'
 import { compareNpy, compareSafetensors } from './numbers/arrays.ts'
+import { compareDatedText } from './numbers/dated-text.ts'
 import { compareParquet } from './numbers/parquet.ts'
-import { compareText } from './numbers/text.ts'
-import { type Both, both, type FilePair, type FileDifference, Mismatch, MissingTool } from './pair.ts'
+import { type Both, both, type FilePair, Mismatch, MissingTool, type Reader, type Reporter, SILENT } from './pair.ts'
 import { firstDifferingByte, Malformed, type Region, Unsupported } from './region.ts'
 import { ruleFinder } from './rules.ts'
 import { withFiles } from './scratch.ts'
@@ -31,64 +25,96 @@ export async function compareFiles(
   settings: CompareSettings
 ): Promise<Comparison> {
   const ruleOf = ruleFinder(settings)
-  const largest = new Map<string, Difference>()
-  let first: Difference | undefined
+  let comparison: Comparison = { largest: [] }
   for (const name of paths) {
-    const report = (finding: FileDifference): void => {
-      const difference = printable({ ...finding, file: name })
-      const known = largest.get(name)
-      first ??= difference
-      if (known === undefined || largestFirst(difference, known) < 0) largest.set(name, difference)
-    }
+    const findings = new FileFindings(name)
+    const { report, accept, skip, measure } = findings
+    const pair = { name, rule: ruleOf(name), demandsIdentity: settings.tolerance === 0, report, accept, skip, measure }
     const files = both(dirs, dir => join(dir, name))
-    await withFiles(files, async regions => await comparePair({ name, regions, rule: ruleOf(name), report }, 0))
+    await withFiles(files, async regions => await comparePair({ ...pair, regions }, 0))
+    comparison = joined(comparison, findings.comparison())
   }
-  return { first, largest: [...largest.values()].sort(largestFirst).slice(0, MAX_REPORTED_FILES) }
+  return comparison
 }
 
-function largestFirst(a: Difference, b: Difference): number {
-  const bySeverity = SEVERITIES.indexOf(b.severity) - SEVERITIES.indexOf(a.severity)
-  return bySeverity || (relativeSize(a) === relativeSize(b) ? 0 : relativeSize(b) - relativeSize(a))
-}
-
-function printable(difference: Difference): Difference {
-  const cut = (text: string): string => text.slice(0, MAX_DIFFERENCE_CHARS).toWellFormed()
-  const { file, place, expected, actual } = difference
-  return { ...difference, file: cut(file), place: cut(place), expected: cut(expected), actual: cut(actual) }
-}
-
-async function comparePair(pair: Omit<FilePair, 'compareMember'>, depth: number): Promise<void> {
-  const { name, regions, rule, report } = pair
+async function comparePair(pair: Omit<FilePair, 'compareMember'>, depth: number, chosen?: Reader): Promise<void> {
+  const { name, regions, report } = pair
   const offset = firstDifferingByte(...regions)
   if (offset === undefined) return
   const [expected, actual] = both(regions, region => region.read(offset, 8).toString('hex') || 'the end')
   const byBytes = { place: `byte ${offset}`, expected, actual }
-  const [reader, otherReader] = both(regions, readerOf)
-  if (reader !== otherReader || depth > MAX_ARCHIVE_DEPTH) return report({ ...byBytes, severity: 'different' })
-  if (reader === undefined) return report({ ...byBytes, severity: 'uncertain' })
-  const compareMember: FilePair['compareMember'] = async (member, inner) => {
-    const within = (finding: FileDifference): void => report({ ...finding, place: `${member}, ${finding.place}` })
-    const named = member === '' ? { name: name.replace(/\.gz$/i, ''), report } : { name: member, report: within }
-    await comparePair({ ...named, regions: inner, rule }, depth + 1)
+  const heads = both(regions, region => region.text(0, HEAD_BYTES))
+  const [format, otherFormat] = both(heads, head => throughFormatOf(name, head))
+  const unknown = {
+    ...byBytes,
+    severity: 'uncertain',
+    format: format === otherFormat && pair.rule.through === undefined ? format : undefined
+  } as const
+  const [reader, otherReader] = both(heads, head => chosen ?? readerOf(name, head))
+  if (depth > MAX_ARCHIVE_DEPTH || (reader ?? otherReader) === undefined) return report(unknown)
+  if (reader === undefined || reader !== otherReader)
+    return report({ ...byBytes, ...blame([reader === undefined, otherReader === undefined]) })
+  const compareMember: FilePair['compareMember'] = async (member, inner, read) => {
+    const named = member === '' ? { name: name.replace(/\.gz$/i, '') } : { name: member, isMember: true }
+    await comparePair({ ...pair, ...within(member, pair), ...named, regions: inner }, depth + 1, read)
   }
   try {
     await reader({ ...pair, compareMember })
   } catch (error) {
     if (error instanceof Mismatch) report(error.finding)
-    else if (error instanceof MissingTool) report({ ...byBytes, severity: 'near', missing: error.tool })
-    else if (error instanceof Unsupported) report({ ...byBytes, severity: 'uncertain' })
-    // reading past the end of a truncated header throws a RangeError
-    else if (error instanceof Malformed || error instanceof RangeError || error instanceof SyntaxError)
-      report({ ...byBytes, place: `${byBytes.place} (one file is malformed: ${error.message})`, severity: 'different' })
-    else throw error
+    else if (error instanceof MissingTool) report({ ...byBytes, severity: 'uncertain', missing: error.tool })
+    else if (error instanceof Unsupported) report(unknown)
+    else if (isMalformed(error)) {
+      const sides = [await isUnreadable(reader, pair, 0), await isUnreadable(reader, pair, 1)] as const
+      const which = sides[0] === sides[1] ? 'the files' : `the ${sides[0] ? 'first' : 'second'} file`
+      report({ ...byBytes, place: `${byBytes.place} (cannot read ${which}: ${error.message})`, ...blame(sides) })
+    } else throw error
+  }
+}
+
+/** Reading past the end of a truncated header throws a RangeError. */
+function isMalformed(error: unknown): error is Error {
+  return error instanceof Malformed || error instanceof RangeError || error instanceof SyntaxError
+}
+
+/** Readers take both files in step, so comparing one with itself shows whether an error was its own. */
+async function isUnreadable(reader: Reader, pair: Omit<FilePair, 'compareMember'>, side: 0 | 1): Promise<boolean> {
+  const region = pair.regions[side]
+  try {
+    await reader({ ...pair, ...SILENT, regions: [region, region], compareMember: async () => undefined })
+    return false
+  } catch (error) {
+    if (isMalformed(error) || error instanceof Unsupported) return true
+    throw error
+  }
+}
+
+/** A baseline that cannot be read may be valid in a way that the comparator does not know. */
+function blame([isFirst, isSecond]: Both<boolean>): Pick<Difference, 'severity' | 'unreadable'> {
+  if (isFirst) return { severity: 'uncertain', unreadable: isSecond ? 'both' : 'expected' }
+  return isSecond ? { severity: 'different', unreadable: 'actual' } : { severity: 'different' }
+}
+
+/** Reports the findings in a member as those of its archive. A command for a member does not read the archive. */
+function within(member: string, { report, accept, skip, measure }: Reporter): Reporter {
+  const prefix = member === '' ? '' : `${member}, `
+  return {
+    report: ({ format, noise, ...finding }) => {
+      const outer = member === '' ? GZIPPED_FORMATS[format ?? ''] : undefined
+      const remedy = format !== undefined && outer === undefined ? {} : { format: outer, noise }
+      report({ ...finding, ...remedy, place: prefix + finding.place })
+    },
+    accept: found => accept({ ...found, place: prefix + found.place }),
+    skip: part => skip(prefix + part),
+    measure
   }
 }
 
 /** Formats are recognized by content, since an app may give its files any name. */
-function readerOf(region: Region): ((pair: FilePair) => Promise<void>) | undefined {
-  const head = region.text(0, HEAD_BYTES)
+function readerOf(name: string, head: string): Reader | undefined {
   const isBinary = /[\0-\x07\x0e-\x1a]/.test(head)
-  if (!isBinary) return compareText
+  // a long FITS header looks like text
+  if (!isBinary) return throughFormatOf(name, head) === 'fits' ? undefined : compareDatedText
   if (head.startsWith('\x1f\x8b\x08')) return compareGzip
   if (head.startsWith('PK\x03\x04')) return compareZip
   if (head.startsWith('\x93NUMPY')) return compareNpy

@@ -1,4 +1,10 @@
-import type { CompareRule, Difference, DifferenceSeverity } from '../../model/comparison.ts'
+import type {
+  AcceptedDifference,
+  Closeness,
+  CompareRule,
+  Difference,
+  DifferenceSeverity
+} from '../../model/comparison.ts'
 import type { Region } from './region.ts'
 
 /** Something of the baseline, and the same thing of the other result. */
@@ -10,14 +16,40 @@ export function both<T, U>([a, b]: Both<T>, map: (one: T) => U): Both<U> {
 
 export type FileDifference = Omit<Difference, 'file'>
 
+/** A column whose numbers differ. */
+export interface MeasuredColumn {
+  readonly name: string | undefined
+  /** the tolerances that would cover it, if any would */
+  readonly closeness: Closeness | undefined
+  /** it needs them */
+  readonly hasFailed: boolean
+}
+
+export interface Reporter {
+  /** A finding with an empty `noise` is one that the measured columns cover. */
+  readonly report: (finding: FileDifference) => void
+  readonly accept: (found: Omit<AcceptedDifference, 'file'>) => void
+  /** names a part that differs, but is no part of the content */
+  readonly skip: (part: string) => void
+  readonly measure: (column: MeasuredColumn) => void
+}
+
+const discard = (): void => undefined
+export const SILENT: Reporter = { report: discard, accept: discard, skip: discard, measure: discard }
+
+export type Reader = (pair: FilePair) => Promise<void>
+
 /** Two versions of one file or archive member. */
-export interface FilePair {
+export interface FilePair extends Reporter {
   readonly name: string
+  /** of an archive */
+  readonly isMember?: boolean
   readonly regions: Both<Region>
   readonly rule: CompareRule
-  readonly report: (finding: FileDifference) => void
-  /** Compares a member by its own format. The only member of a gzip file has an empty name. */
-  readonly compareMember: (name: string, regions: Both<Region>) => Promise<void>
+  /** the job allows no difference, so the default rule would already be a remedy */
+  readonly demandsIdentity: boolean
+  /** Compares a member, by default by its own format. The only member of a gzip file has an empty name. */
+  readonly compareMember: (name: string, regions: Both<Region>, reader?: Reader) => Promise<void>
 }
 
 /**

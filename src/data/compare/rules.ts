@@ -9,6 +9,7 @@ import {
   type CompareSettings
 } from '../../model/comparison.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { hasShell } from './through.ts'
 
 /** A manifest's rules apply only where it selects the built-in comparator. */
 export function compareRulesOf(manifest: Manifest): CompareRules {
@@ -24,13 +25,21 @@ export function ruleFinder({ rules, tolerance }: CompareSettings): (path: string
     .sort(([a], [b]) => a.length - b.length || (a < b ? -1 : 1))
     .map(([glob, rule]) => ({ rule, isPath: glob.includes('/'), matches: pathPattern(glob, { hidden: true }) }))
   return path => {
-    const found: CompareRule = {}
+    let found: CompareRule = {}
     for (const { rule, isPath, matches } of compiled)
-      if (matches(isPath ? path : posix.basename(path))) Object.assign(found, rule)
+      if (matches(isPath ? path : posix.basename(path))) found = overridden(found, rule)
     if (tolerance === undefined) return found
-    const psnr = found.psnr === undefined || tolerance === 0 ? undefined : Math.min(found.psnr, psnrOf(tolerance))
-    return { ...found, tolerance, psnr }
+    if (tolerance === 0) return { tolerance, ignore: found.ignore, through: found.through }
+    return { ...found, tolerance, psnr: found.psnr === undefined ? undefined : Math.min(found.psnr, psnrOf(tolerance)) }
   }
+}
+
+/** A file's tolerances are replaced together, and those of its columns one by one. */
+function overridden(general: CompareRule, specific: CompareRule): CompareRule {
+  const { relative: _, absolute: __, ...withoutCloseness } = general
+  const replacesCloseness = (specific.tolerance ?? specific.relative ?? specific.absolute) !== undefined
+  const columns = general.columns === undefined ? {} : { columns: { ...general.columns, ...specific.columns } }
+  return { ...(replacesCloseness ? withoutCloseness : general), ...specific, ...columns }
 }
 
 /** For media, a tolerance is the RMS error of a region as a share of the peak value. */
@@ -52,6 +61,8 @@ export function checkCompareRules(manifest: Manifest): void {
   try {
     const error = Value.Errors(CompareRulesSchema, rules).First()
     if (error !== undefined) throw new Error(`${error.path.replaceAll('~1', '/').slice(1)} ${error.message}`.trim())
+    if (!hasShell(manifest.platform) && Object.values(rules).some(({ through }) => through !== undefined))
+      throw new Error(`"through" needs a shell, which an app on ${manifest.platform} does not have`)
     ruleFinder({ rules })
   } catch (error) {
     throw new NightshiftError(

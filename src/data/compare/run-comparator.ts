@@ -5,15 +5,15 @@ import {
   type Comparison,
   ComparisonSchema,
   type Difference,
-  MAX_DIFFERENCE_CHARS,
   MAX_REPORTED_FILES
 } from '../../model/comparison.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import type { FileRef } from '../../model/files.ts'
 import type { Executor, InputFile, Limits } from '../../model/task.ts'
 import { MIB } from '../../model/units.ts'
 import { isPartInstalled, PROGRAM_ENTRY, programBundle } from '../engines/optional-dependencies.ts'
+import { cut, joined } from './findings.ts'
 import { ruleFinder } from './rules.ts'
+import { type ComparedFile, printThrough, type ThroughSandbox } from './through.ts'
 
 export const COMPARATOR: Pick<ProgramEngine, 'name' | 'program'> = {
   name: 'compare',
@@ -24,12 +24,12 @@ export interface ComparatorRun {
   readonly id: string
   /** the sandbox for programs of the machine */
   readonly executor: Pick<Executor, 'run' | 'tools'>
+  /** for the rules' `through` commands, or the reason why the app has none here */
+  readonly sandbox: ThroughSandbox | string
   readonly settings: CompareSettings
   readonly limits: Limits
   readonly signal: AbortSignal
 }
-
-export type ComparedFile = InputFile & Pick<FileRef, 'sha256'>
 
 /**
  * Compares two results with the built-in comparator. Only files whose hashes differ enter its sandbox.
@@ -47,8 +47,28 @@ export async function runComparator(
   const unmatched = [...a.keys(), ...b.keys()].filter(path => a.has(path) !== b.has(path))
   if (unmatched.length > 0)
     return listOf(unmatched.slice(0, MAX_REPORTED_FILES).map(path => absence(path, a.has(path))))
-  const differs = ({ path }: ComparedFile): boolean => a.get(path)?.sha256 !== b.get(path)?.sha256
-  const [first, second] = [[...a.values()].filter(differs), [...b.values()].filter(differs)]
+  const differing = [...a.values()].filter(({ path, sha256 }) => sha256 !== b.get(path)?.sha256)
+  const counterpart = ({ path }: ComparedFile): ComparedFile => b.get(path) as ComparedFile
+  const commandOf = (path: string): string => ruleOf(path).through ?? ''
+  const direct = differing.filter(({ path }) => commandOf(path) === '')
+  const indirect = differing.filter(({ path }) => commandOf(path) !== '')
+  if (indirect.length === 0) return await compareContent(run, direct, direct.map(counterpart))
+  const { first, second, failures } = await printThrough(run.sandbox, indirect, indirect.map(counterpart), commandOf)
+  const stillDiffers = (_: ComparedFile, i: number): boolean => first[i]?.sha256 !== second[i]?.sha256
+  const compared = await compareContent(
+    run,
+    [...direct, ...first.filter(stillDiffers)],
+    [...direct.map(counterpart), ...second.filter(stillDiffers)]
+  )
+  const unverified = first.map(({ path }) => cut(`${path}: what "through" does not print`))
+  return joined(compared, { ...listOf([...failures]), unverified })
+}
+
+async function compareContent(
+  run: ComparatorRun,
+  first: readonly InputFile[],
+  second: readonly InputFile[]
+): Promise<Comparison> {
   if (first.length === 0) return listOf([])
   // DuckDB is large, so it joins the sandbox only for a file that needs it
   let answer = await runProgram(run, first, second)
@@ -58,8 +78,8 @@ export async function runComparator(
   const withoutFiles = await runProgram(run, [], [])
   if (typeof withoutFiles === 'string') throw new NightshiftError('NS_E_PLATFORM', withoutFiles)
   // either file, or a slow coordinator, may have exceeded a limit: they are not equal, but that proves nothing
-  const place = `the comparator gave up: ${answer}`.slice(0, MAX_DIFFERENCE_CHARS)
-  return listOf([{ severity: 'near', file: '', place, expected: '', actual: '' }])
+  const place = cut(`the comparator gave up: ${answer}`)
+  return listOf([{ severity: 'uncertain', file: '', place, expected: '', actual: '' }])
 }
 
 function listOf(differences: Difference[]): Comparison {
@@ -68,7 +88,7 @@ function listOf(differences: Difference[]): Comparison {
 
 function absence(path: string, isInBaseline: boolean): Difference {
   const [expected, actual] = isInBaseline ? ['a file', 'no file'] : ['no file', 'a file']
-  return { severity: 'different', file: path.slice(0, MAX_DIFFERENCE_CHARS), place: '', expected, actual }
+  return { severity: 'different', file: cut(path), place: '', expected, actual }
 }
 
 /** Returns the reason if the program gave no answer. */

@@ -1,9 +1,12 @@
+import { hash } from 'node:crypto'
 import { mkdtemp } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { buffer } from 'node:stream/consumers'
 import { type BlockDirectory, sandboxFile } from '../../data/blocks/block-directory.ts'
 import { validateParams } from '../../data/blocks/params.ts'
 import { blockEnvironment, type EnvironmentInput } from '../../data/blocks/task-files.ts'
+import { asThroughTask, hasShell, type ThroughSandbox } from '../../data/compare/through.ts'
 import { platformSettingsOf } from '../../coordinator/scheduling/task.ts'
 import { createContainerExecutor, NO_CONTAINERS } from '../../runtime/containers/owner-settings.ts'
 import { openEmbeddedExecutor } from '../../runtime/executors.ts'
@@ -67,6 +70,7 @@ export interface SandboxResult {
 
 /** Runs one block on this machine, in the same sandbox that workers use. */
 export interface BlockSandbox {
+  readonly through: BlockRunner['through']
   readonly run: (given: SandboxRun, signal?: AbortSignal) => Promise<SandboxResult>
   readonly close: () => Promise<void>
 }
@@ -119,7 +123,7 @@ export async function openBlockSandbox(
     )
     return { outcome, files }
   }
-  return { run, close: runner.close }
+  return { run, through: runner.through, close: runner.close }
 }
 
 interface RunnerOptions {
@@ -142,6 +146,8 @@ interface BlockRunner {
   /** the image that it runs in */
   readonly image: ContainerTask['image'] | undefined
   readonly run: (given: BlockRun, signal?: AbortSignal) => Promise<TaskOutcome>
+  /** Returns the reason if the block cannot run `through` commands. */
+  readonly through: (signal: AbortSignal) => ThroughSandbox | string
   readonly close: () => Promise<void>
 }
 
@@ -160,34 +166,49 @@ export async function openBlockRunner(
   const kind = block.manifest.type
   const { executor, container, imagePart, close } = await openExecutor(frontend, block, options)
   const pool = new WarmPool({ slots: 1, memoryMiB: () => Infinity })
+  const taskOf = (given: Omit<BlockRun, 'collect'>): Task => ({
+    id: given.chunk.taskId,
+    kind,
+    platform,
+    entrypoint: given.entrypoint ?? block.manifest.entrypoint,
+    bundle,
+    bundleKey: block.hash,
+    input: { directory: IO_DIRECTORIES[kind].input, files: given.input },
+    output: IO_DIRECTORIES[kind].output,
+    env: { ...blockEnvironment({ ...given.chunk, kind }), ...given.variant?.env },
+    extraInputs: given.extraInputs,
+    isWarm: given.isWarm,
+    cpus: given.variant?.cpus,
+    limits,
+    ...(platform === 'docker' ? { container } : platformSettingsOf(block, {}))
+  })
   const run: BlockRunner['run'] = async (given, signal = new AbortController().signal) =>
     await runWithCheckpoints(
       async (part, io) => await pool.run(executor, part, io),
-      {
-        id: given.chunk.taskId,
-        kind,
-        platform,
-        entrypoint: given.entrypoint ?? block.manifest.entrypoint,
-        bundle,
-        bundleKey: block.hash,
-        input: { directory: IO_DIRECTORIES[kind].input, files: given.input },
-        output: IO_DIRECTORIES[kind].output,
-        env: { ...blockEnvironment({ ...given.chunk, kind }), ...given.variant?.env },
-        extraInputs: given.extraInputs,
-        isWarm: given.isWarm,
-        cpus: given.variant?.cpus,
-        limits,
-        ...(platform === 'docker' ? { container } : platformSettingsOf(block, {}))
-      },
+      taskOf(given),
       { signal, imagePart, onLog: given.onLog, collect: given.collect },
       checkpointSettingsOf(block.manifest)
     )
+  const through: BlockRunner['through'] = signal =>
+    hasShell(platform)
+      ? {
+          run: async (extraInputs, collect) => {
+            const task = taskOf({ input: [], extraInputs, chunk: { jobId: 'j-through', taskId: 't-through' } })
+            return await executor.run(asThroughTask(task), { signal, imagePart, collect })
+          },
+          keep: async ({ path, size, data }) => {
+            const content = await buffer(data)
+            return { path, size, content, sha256: hash('sha256', content) }
+          }
+        }
+      : `an app on ${platform} has no shell`
   // Ignore Ctrl-Z: the sandbox would keep running with nothing to enforce its limits.
   const refuseSuspend = (): void => frontend.say('cannot suspend while supervising an app: Ctrl-C stops it')
   process.on('SIGTSTP', refuseSuspend)
   return {
     image: container?.image,
     run,
+    through,
     close: async () => await close().finally(() => process.off('SIGTSTP', refuseSuspend))
   }
 }

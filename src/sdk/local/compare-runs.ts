@@ -1,32 +1,22 @@
 import { join } from 'node:path'
 import { engineLimits } from '../../coordinator/io/run-engine.ts'
-import { compareRulesOf } from '../../data/compare/rules.ts'
-import { type ComparedFile, runComparator } from '../../data/compare/run-comparator.ts'
-import { type Manifest, usesBuiltinComparator } from '../../model/block.ts'
-import {
-  type CompareRule,
-  type CompareRules,
-  DEFAULT_TOLERANCE,
-  type Difference,
-  proposedTolerance,
-  relativeSize
-} from '../../model/comparison.ts'
-import { type FileRef, resultHash } from '../../model/files.ts'
-import { detectIsolation } from '../../runtime/sandbox/isolation.ts'
-import { fileBytes } from '../../fs/read-file.ts'
-import { openEmbeddedExecutor } from '../../runtime/executors.ts'
 import { sandboxFile } from '../../data/blocks/block-directory.ts'
+import { runComparator } from '../../data/compare/run-comparator.ts'
+import type { ComparedFile } from '../../data/compare/through.ts'
+import { fileBytes } from '../../fs/read-file.ts'
+import type { CompareSettings, Comparison } from '../../model/comparison.ts'
+import { type FileRef, resultHash } from '../../model/files.ts'
+import type { Executor } from '../../model/task.ts'
+import { openEmbeddedExecutor } from '../../runtime/executors.ts'
+import { detectIsolation } from '../../runtime/sandbox/isolation.ts'
+import type { BlockSandbox } from './block-sandbox.ts'
 
 /** The result files of one local run. */
 export interface KeptRun {
   readonly dir: string
   readonly files: readonly FileRef[]
-}
-
-/** Manifest fields under which an app's runs count as equal. */
-export interface Proposal {
-  readonly determinism: 'fuzzy' | 'class'
-  readonly compare?: CompareRules
+  /** the files that have another path in `dir` */
+  readonly storedAs?: ReadonlyMap<string, string>
 }
 
 const TIMEOUT_S = 3600
@@ -35,53 +25,30 @@ export function haveSameBytes(a: KeptRun, b: KeptRun): boolean {
   return resultHash({ exitCode: 0, files: a.files }) === resultHash({ exitCode: 0, files: b.files })
 }
 
-/** The largest difference of each file from the first run, by the manifest's rules or else by exact content. */
-export async function compareRuns(
-  manifest: Manifest,
-  first: KeptRun,
-  others: readonly KeptRun[],
-  signal = new AbortController().signal
-): Promise<readonly Difference[]> {
-  const differing = others.filter(other => !haveSameBytes(first, other))
-  if (differing.length === 0) return []
-  const filesOf = ({ dir, files }: KeptRun): readonly ComparedFile[] =>
-    files.map(file => ({ ...file, ...sandboxFile(file, () => fileBytes(join(dir, file.path), { end: file.size })) }))
-  const settings = { rules: compareRulesOf(manifest), tolerance: usesBuiltinComparator(manifest) ? undefined : 0 }
-  const executor = await openEmbeddedExecutor('host', { isolation: await detectIsolation(), slots: 1, ready: 0 })
-  const run = { id: 'compare', executor, settings, limits: engineLimits(TIMEOUT_S), signal }
-  const largest = new Map<string, Difference>()
+/** Compares two runs on this machine. */
+export type RunComparer = (settings: CompareSettings, first: KeptRun, second: KeptRun) => Promise<Comparison>
+
+export async function withRunComparer<T>(
+  through: BlockSandbox['through'],
+  signal: AbortSignal | undefined,
+  use: (compare: RunComparer) => Promise<T>
+): Promise<T> {
+  const filesOf = ({ dir, files, storedAs }: KeptRun): readonly ComparedFile[] =>
+    files.map(file => {
+      const path = join(dir, storedAs?.get(file.path) ?? file.path)
+      return { ...file, ...sandboxFile(file, () => fileBytes(path, { end: file.size })) }
+    })
+  signal ??= new AbortController().signal
+  const base = { id: 'compare', sandbox: through(signal), limits: engineLimits(TIMEOUT_S), signal }
+  // most apps give equal bytes, and need no sandbox for programs of the machine
+  let executor: Executor | undefined
   try {
-    for (const other of differing)
-      for (const found of (await runComparator(run, filesOf(first), filesOf(other))).largest)
-        if (relativeSize(found) >= relativeSize(largest.get(found.file) ?? found)) largest.set(found.file, found)
+    return await use(async (settings, first, second) => {
+      if (haveSameBytes(first, second)) return { largest: [] }
+      executor ??= await openEmbeddedExecutor('host', { isolation: await detectIsolation(), slots: 1, ready: 0 })
+      return await runComparator({ ...base, executor, settings }, filesOf(first), filesOf(second))
+    })
   } finally {
-    await executor.close()
+    await executor?.close()
   }
-  return [...largest.values()]
-}
-
-/** Leaving out any other file would leave a result unverified. */
-const LOG_NAME = /(^|[^a-z])(logs?|stderr|timings?)([^a-z]|$)/i
-/** Other chunks will differ by more than this one. */
-const PSNR_MARGIN = 3
-
-/** Rules that accept these differences, added to the manifest's own. Undefined if some difference needs too much. */
-export function proposeRules(manifest: Manifest, differences: readonly Difference[]): Proposal | undefined {
-  const compare: CompareRules = { ...compareRulesOf(manifest) }
-  for (const difference of differences.toSorted((a, b) => relativeSize(a) - relativeSize(b) || 0)) {
-    const rule = ruleFor(difference)
-    if (rule === undefined) return undefined
-    // a number in a name is probably that of the chunk
-    const glob = difference.file.replaceAll(/[*?[{\\]/g, '\\$&').replaceAll(/\d+(?=.*\.)/g, '*')
-    compare[glob] = { ...compare[glob], ...rule }
-  }
-  return { determinism: 'fuzzy', compare: differences.length === 0 ? { '*': { tolerance: 0 } } : compare }
-}
-
-function ruleFor(difference: Difference): CompareRule | undefined {
-  const tolerance = proposedTolerance(difference)
-  if (LOG_NAME.test(difference.file)) return { ignore: true }
-  if (tolerance === undefined) return undefined
-  if (difference.psnr === undefined || tolerance === DEFAULT_TOLERANCE) return { tolerance }
-  return { psnr: Math.floor(difference.psnr) - PSNR_MARGIN }
 }

@@ -17,7 +17,16 @@ import type { BlockSandbox, SandboxResult, SandboxRun } from './block-sandbox.ts
 import type { Frontend } from '../frontend.ts'
 import { fileBytes, openChecked } from '../../fs/read-file.ts'
 import { copyResult, ensureOutputSubdir } from '../results/result-directory.ts'
-import { compareRuns, haveSameBytes, type KeptRun, type Proposal, proposeRules } from './compare-runs.ts'
+import { haveSameBytes, type KeptRun, withRunComparer } from './compare-runs.ts'
+import {
+  acceptingRules,
+  declaredDifferences,
+  type Proposal,
+  type RunsToCompare,
+  tightenedRules
+} from './propose-rules.ts'
+import { compareRulesOf } from '../../data/compare/rules.ts'
+import { type CompareRules, relativeSize } from '../../model/comparison.ts'
 import type { MachineVariant } from './machine-variants.ts'
 import { describeDifference } from '../../model/difference-text.ts'
 
@@ -31,6 +40,8 @@ interface RepeatedRuns {
   /** differences that only another kind of machine would show */
   readonly machineDifferences?: readonly string[]
   readonly proposal?: Proposal | undefined
+  /** rules that accept the runs as the manifest's do, but less else */
+  readonly tighter?: CompareRules | undefined
 }
 
 /** Delay before the last run, so that timestamps with one-second resolution differ between runs. */
@@ -84,7 +95,13 @@ export async function runRepeatedly(
       if (outcome.ok) varied.push({ dir, files: await withHashes(dir, files) })
       else frontend.say(`warning: a run with other numeric kernels failed, and is not compared: ${outcome.message}`)
     }
-    return { first, ...(await compareByContent(manifest, baseline, repeats, varied, signal)) }
+    const others = [...repeats, ...varied]
+    const compared = await withRunComparer(
+      sandbox.through,
+      signal,
+      async comparer => await compareByContent({ manifest, compare: comparer, baseline, others }, repeats)
+    )
+    return { first, ...compared }
   } finally {
     const [kept] = runs
     try {
@@ -96,21 +113,28 @@ export async function runRepeatedly(
   }
 }
 
+/** @param repeats those of the other runs that had the same kernels */
 async function compareByContent(
-  manifest: Manifest,
-  baseline: KeptRun,
-  repeats: readonly KeptRun[],
-  varied: readonly KeptRun[],
-  signal?: AbortSignal
+  runs: RunsToCompare,
+  repeats: readonly KeptRun[]
 ): Promise<Omit<RepeatedRuns, 'first'>> {
-  const differences = await compareRuns(manifest, baseline, [...repeats, ...varied], signal)
-  const described = differences.slice(0, MAX_PROBLEMS).map(describeDifference)
+  const { manifest, baseline, others } = runs
+  if (others.every(other => haveSameBytes(baseline, other))) return { problems: [] }
+  const differences = await declaredDifferences(runs)
+  const bySize = differences.toSorted((a, b) => relativeSize(a) - relativeSize(b) || 0)
+  const described = [...new Map(bySize.map(it => [it.file, describeDifference(it)])).values()].slice(0, MAX_PROBLEMS)
   const isRepeatable = repeats.every(other => haveSameBytes(baseline, other))
-  const proposal = proposeRules(manifest, differences) ?? (isRepeatable ? { determinism: 'class' } : undefined)
-  if (usesBuiltinComparator(manifest))
-    return differences.length === 0 ? { problems: [] } : { problems: described, proposal }
+  const isFuzzy = usesBuiltinComparator(manifest)
+  const isAccepted = isFuzzy && differences.length === 0
+  const accepting = isAccepted ? compareRulesOf(manifest) : await acceptingRules(runs)
+  // equal content needs no tolerance
+  const isSameContent = !isFuzzy && differences.length === 0
+  const rules = isSameContent ? { '*': { tolerance: 0 } } : accepting && (await tightenedRules(runs, accepting))
+  if (isAccepted) return { problems: [], tighter: rules === accepting ? undefined : rules }
+  const byClass = isRepeatable ? ({ determinism: 'class' } as const) : undefined
+  const proposal: Proposal | undefined = rules === undefined ? byClass : { determinism: 'fuzzy', compare: rules }
+  if (isFuzzy) return { problems: described, proposal }
   if (!isRepeatable) return { problems: await differencesOf([baseline, ...repeats]), proposal }
-  if (varied.every(other => haveSameBytes(baseline, other))) return { problems: [] }
   return {
     problems: [],
     machineDifferences: described.length > 0 ? described : [describeDifference(undefined)],

@@ -1,15 +1,7 @@
 import { gzipSync } from 'node:zlib'
 import { describe, expect, it } from 'vitest'
-import { compareFiles } from '../../../src/data/compare/compare-files.ts'
 import { ruleFinder } from '../../../src/data/compare/rules.ts'
-import { folder } from '../../support/folder.ts'
-
-async function compare(name: string, a: string | Uint8Array, b: string | Uint8Array, tolerance?: number) {
-  return await compareFiles([await folder({ [name]: a }), await folder({ [name]: b })], [name], {
-    rules: {},
-    tolerance
-  })
-}
+import { compare } from './compare.ts'
 
 describe('numbers in text', () => {
   it.each([
@@ -37,6 +29,20 @@ describe('numbers in text', () => {
     ['a number that ends a sentence', 'a.txt', 'It is 1.2345678.', 'It is 1.2345671.', undefined],
     ['line ends', 'a.txt', '1.5\n', '1.5\r\n', 'different'],
     ['an empty file', 'a.txt', '1.5', '', 'different'],
+    ["Fortran's double precision", 'a.txt', ' 0.5571234D+00\n', ' 0.5571236D+00\n', undefined],
+    ["a change in Fortran's exponent", 'a.txt', ' 0.557D+00\n', ' 0.557D+01\n', 'different'],
+    ["Fortran's exponent in JSON", 'a.json', '[0.557e+00]', '[0.557D+00]', 'different'],
+    ['an exponent without a letter', 'a.txt', ' 0.5571234-120\n', ' 0.5571236-120\n', undefined],
+    ['a change in such an exponent', 'a.txt', ' 0.557-120\n', ' 0.557-121\n', 'different'],
+    ['touching columns', 'a.txt', '3.50001E+00-1.40001E+00\n', '3.50003E+00-1.40003E+00\n', undefined],
+    ['a change in touching columns', 'a.txt', '-12.345-67.890\n', '-12.345-67.990\n', 'different'],
+    ['a range', 'a.txt', 'pH 1.5-2.5\n', 'pH 1.5-2.6\n', 'different'],
+    ['complex numbers', 'a.txt', '(1.5000001+2.5e-17j)\n', '(1.5000003-1.1e-17j)\n', undefined],
+    ["R's complex numbers", 'a.csv', 'z\n1.5000001+2.5000001i\n', 'z\n1.5000003+2.5000003i\n', undefined],
+    ['a changed imaginary part', 'a.txt', '(1.500+2.500j)\n', '(1.500-2.500j)\n', 'different'],
+    ['a bar in a header', 'a.csv', 'coef,P>|t|\n50000.0001,0.0031\n', 'coef,P>|t|\n50000.0003,0.0031\n', undefined],
+    ['a change below it', 'a.csv', 'a,b,P>|t|\n5e+4,5e+4,0.0031\n', 'a,b,P>|t|\n5e+4,5e+4,0.9031\n', 'different'],
+    ['semicolons below a title', 'a.csv', 'A, b\nx;y\nu;1.000001\n', 'A, b\nx;y\nu;1.000003\n', undefined],
     ['an unknown format', 'a.bin', '\x001.5', '\x001.6', 'uncertain']
   ])('%s', async (_, name, a, b, severity) => {
     expect((await compare(name, a, b)).largest[0]?.severity).toBe(severity)
@@ -52,21 +58,6 @@ describe('numbers in text', () => {
       largest: [{ place: 'line 100002, number 2', expected: '3.000', actual: '4.500', tolerance: 0.5 }]
     })
   })
-
-  it("tells a quantized model's noise from one forged value", async () => {
-    const vector = (error: (i: number) => number): string =>
-      JSON.stringify(Array.from({ length: 384 }, (_, i) => Math.sin(i + 1) + error(i)))
-    const severityOf = async (error: (i: number) => number) =>
-      (
-        await compare(
-          'a.json',
-          vector(() => 0),
-          vector(error)
-        )
-      ).largest[0]?.severity
-    expect(await severityOf(i => 0.3 * Math.cos(i * i))).toBe('uncertain')
-    expect(await severityOf(i => (i === 7 ? 0.3 : 0))).toBe('different')
-  })
 })
 
 describe('a hostile result', () => {
@@ -77,16 +68,33 @@ describe('a hostile result', () => {
   const HUGE = "{'descr': '<f8', 'fortran_order': False, 'shape': (99999999999999, 99999999999), }"
   const bomb = (): Buffer => Buffer.concat(Array<Buffer>(1000).fill(gzipSync(Buffer.alloc(10_000_000))))
 
-  it.each<[string, () => readonly [string | Buffer, string | Buffer]]>([
-    ['deeply nested JSON', () => [`${'{"a":['.repeat(200_000)}1`, `${'{"a":['.repeat(200_000)}2`]],
-    ['deeply nested archives', () => [nested('1.00001', 50), nested('1.00002', 50)]],
-    ['a decompression bomb of 10 GB', () => [gzipSync('1.5'), bomb()]],
-    ['a number of a million digits', () => [`0.${'1'.repeat(1e6)}`, `0.${'1'.repeat(1e6)}2`]],
-    ['an array with an absurd shape', () => [npy(HUGE, '12345678'), npy(HUGE, '12345679')]],
-    ['zeros and data after a gzip stream', () => [gzipSync('a'), Buffer.concat([gzipSync('a'), Buffer.from('\0\0b')])]],
-    ['a zip without a directory', () => ['PK\x03\x04\0a', 'PK\x03\x04\0b']]
-  ])('is simply different: %s', async (_, make) => {
-    expect((await compare('result', ...make())).largest).toMatchObject([{ severity: 'different' }])
+  it.each<[string, string, () => readonly [string | Buffer, string | Buffer]]>([
+    ['deeply nested JSON', 'different', () => [`${'{"a":['.repeat(200_000)}1`, `${'{"a":['.repeat(200_000)}2`]],
+    ['deeply nested archives', 'uncertain', () => [nested('1.00001', 50), nested('1.00002', 50)]],
+    ['a decompression bomb of 10 GB', 'different', () => [gzipSync('1.5'), bomb()]],
+    ['a number of a million digits', 'different', () => [`0.${'1'.repeat(1e6)}`, `0.${'1'.repeat(1e6)}2`]],
+    ['an array with an absurd shape', 'uncertain', () => [npy(HUGE, '12345678'), npy(HUGE, '12345679')]],
+    [
+      'zeros and data after a gzip stream',
+      'different',
+      () => [gzipSync('a'), Buffer.concat([gzipSync('a'), Buffer.from('\0\0b')])]
+    ],
+    ['a zip without a directory', 'uncertain', () => ['PK\x03\x04\0a', 'PK\x03\x04\0b']]
+  ])('is not accepted: %s', async (_, severity, make) => {
+    expect((await compare('result', ...make())).largest).toMatchObject([{ severity }])
+  })
+
+  it('is told from a baseline that cannot be read', async () => {
+    const header = "{'descr': '<f8', 'fortran_order': False, 'shape': (1,), }"
+    const [one, other] = [npy(header, '12345678'), npy(header, '02345678')]
+    const [two, twoOthers] = [Buffer.concat([one, one]), Buffer.concat([one, other])]
+    const found = async (a: string | Buffer, b: string | Buffer) => (await compare('a.npy', a, b)).largest
+    expect(await found(one, other)).toEqual([])
+    expect(await found(two, twoOthers)).toMatchObject([{ severity: 'uncertain', unreadable: 'both' }])
+    expect(await found(two, other)).toMatchObject([{ severity: 'uncertain', unreadable: 'expected' }])
+    expect(await found(other, two)).toMatchObject([{ severity: 'different', unreadable: 'actual' }])
+    expect(await found('\0?', one)).toMatchObject([{ severity: 'uncertain', unreadable: 'expected' }])
+    expect(await found(one, '\0?')).toMatchObject([{ severity: 'different', unreadable: 'actual' }])
   })
 })
 

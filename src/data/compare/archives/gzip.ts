@@ -2,13 +2,13 @@ import { createGunzip } from 'node:zlib'
 import { both, type FilePair, requireSame } from '../pair.ts'
 import { READ_BLOCK_BYTES, expect, type Region } from '../region.ts'
 import { withUnpacked } from '../scratch.ts'
-import { inflateMember } from './members.ts'
+import { inflate } from './members.ts'
 
 const FLAGS = { extra: 4, name: 8, comment: 16 } as const
 
 export async function compareGzip({ regions, compareMember }: FilePair): Promise<void> {
   requireSame('gzip header', both(regions, headerOf))
-  const streams = both(regions, region => inflateMember(region, createGunzip({ chunkSize: READ_BLOCK_BYTES })))
+  const streams = both(regions, region => inflate([region], createGunzip({ chunkSize: READ_BLOCK_BYTES })))
   await withUnpacked(streams, async unpacked => await compareMember('', unpacked))
 }
 

@@ -1,5 +1,5 @@
 import { Readable } from 'node:stream'
-import type { Gunzip, InflateRaw } from 'node:zlib'
+import type { Gunzip, Inflate, InflateRaw } from 'node:zlib'
 import { type Both, both, requireSame } from '../pair.ts'
 import { expect, Malformed, type Region } from '../region.ts'
 
@@ -22,9 +22,16 @@ export function pairMembers<T extends Member>(lists: Both<readonly T[]>): readon
   return sorted[0].map((member, i) => [member, sorted[1][i] as T])
 }
 
-/** Decompresses a region, which must hold nothing but the compressed stream. */
-export async function* inflateMember(region: Region, decoder: Gunzip | InflateRaw): AsyncGenerator<Uint8Array> {
-  const source = Readable.from(region.blocks(), { objectMode: false })
+/** Decompresses regions, which together must hold nothing but the compressed stream. */
+export async function* inflate(
+  regions: readonly Region[],
+  decoder: Gunzip | Inflate | InflateRaw
+): AsyncGenerator<Uint8Array> {
+  const size = regions.reduce((sum, region) => sum + region.size, 0)
+  function* blocks(): Generator<Buffer> {
+    for (const region of regions) yield* region.blocks()
+  }
+  const source = Readable.from(blocks(), { objectMode: false })
   source.on('error', error => decoder.destroy(error))
   try {
     yield* source.pipe(decoder) as AsyncIterable<Uint8Array>
@@ -34,5 +41,5 @@ export async function* inflateMember(region: Region, decoder: Gunzip | InflateRa
   } finally {
     source.destroy()
   }
-  expect(decoder.bytesWritten === region.size, 'bytes follow the compressed data')
+  expect(decoder.bytesWritten === size, 'bytes follow the compressed data')
 }

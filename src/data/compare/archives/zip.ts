@@ -3,10 +3,11 @@ import { promisify } from 'node:util'
 import { crc32, createInflateRaw } from 'node:zlib'
 import yauzl from 'yauzl'
 import { errorMessage } from '../../../model/errors.ts'
-import { both, type FilePair, requireSame } from '../pair.ts'
+import { both, type FilePair, type Reader, requireSame } from '../pair.ts'
 import { READ_BLOCK_BYTES, expect, Malformed, type Region, Unsupported } from '../region.ts'
 import { withPaths, withUnpacked } from '../scratch.ts'
-import { inflateMember, MAX_MEMBERS, type Member, pairMembers } from './members.ts'
+import { inflate, MAX_MEMBERS, type Member, pairMembers } from './members.ts'
+import { checkpointReaders } from './pytorch.ts'
 
 const [STORED, DEFLATED] = [0, 8]
 const FLAGS = { encrypted: 1, descriptor: 8, utf8: 0x800 } as const
@@ -20,13 +21,38 @@ interface ZipMember extends Member {
   readonly data: Region
 }
 
-export async function compareZip({ regions, compareMember }: FilePair): Promise<void> {
+export async function compareZip({ regions, compareMember, report }: FilePair): Promise<void> {
   await withPaths(regions, async paths => {
     const [a, b] = [await readZip(paths[0], regions[0]), await readZip(paths[1], regions[1])]
     requireSame('zip comment', [[a.comment], [b.comment]])
-    for (const members of pairMembers([a.members, b.members]))
-      await withUnpacked(both(members, contentOf), async unpacked => await compareMember(members[0].name, unpacked))
+    const pairs = pairMembers([a.members, b.members])
+    const readerOf = specialReaders(a.members, report)
+    for (const members of pairs) {
+      const { name } = members[0]
+      await withUnpacked(
+        both(members, contentOf),
+        async unpacked => await compareMember(name, unpacked, readerOf(name))
+      )
+    }
   })
+}
+
+/** Readers for the members of formats that are built on zip. */
+function specialReaders(
+  members: readonly ZipMember[],
+  report: FilePair['report']
+): (name: string) => Reader | undefined {
+  const pickle = members.find(
+    ({ name, entry }) => /^[^/]+\/data\.pkl$/.test(name) && entry.compressionMethod === STORED
+  )
+  if (pickle !== undefined) {
+    const readerOf = checkpointReaders(pickle.data)
+    return name => readerOf(name.slice(name.indexOf('/') + 1))
+  }
+  if (!members.some(({ name }) => name === 'xl/workbook.xml')) return () => undefined
+  const reportDates: Reader = async ({ name }) =>
+    report({ severity: 'uncertain', place: `its dates in ${name} differ`, expected: '', actual: '', format: 'xlsx' })
+  return name => (name === 'docProps/core.xml' ? reportDates : undefined)
 }
 
 async function readZip(path: string, region: Region): Promise<{ comment: string; members: readonly ZipMember[] }> {
@@ -89,8 +115,7 @@ function lastingFields(extra: Buffer): string {
 async function* contentOf({ entry, data, name }: ZipMember): AsyncGenerator<Uint8Array> {
   const { compressionMethod: method, generalPurposeBitFlag: flags } = entry
   if ((method !== STORED && method !== DEFLATED) || (flags & FLAGS.encrypted) !== 0) throw new Unsupported()
-  const blocks =
-    method === STORED ? data.blocks() : inflateMember(data, createInflateRaw({ chunkSize: READ_BLOCK_BYTES }))
+  const blocks = method === STORED ? data.blocks() : inflate([data], createInflateRaw({ chunkSize: READ_BLOCK_BYTES }))
   let [size, checksum] = [0, 0]
   for await (const block of blocks) {
     size += block.length

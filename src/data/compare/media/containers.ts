@@ -1,5 +1,5 @@
 import { expect, type Region, Unsupported } from '../region.ts'
-import { jpegOutline, pngOutline, tiffOutline } from './images.ts'
+import { exifOutline, jpegOutline, type Part, pngOutline, tiffOutline } from './images.ts'
 
 /** A media format. Decoders skip what they do not know, so each format has an outline that accounts for the rest. */
 export interface Container {
@@ -11,10 +11,10 @@ export interface Container {
    * Describes the parts of a file, leaving out times and coded samples. Equal files have equal outlines.
    * @param packetBytes the total size of the packets that the demuxer found
    */
-  readonly outline: (file: Region, packetBytes: number) => Iterable<string>
+  readonly outline: (file: Region, packetBytes: number) => Iterable<Part>
 }
 
-function* riffOutline(file: Region): Generator<string> {
+function* riffOutline(file: Region): Generator<Part> {
   expect(8 + file.read(4, 4).readUInt32LE() === file.size, 'bytes follow its last chunk')
   for (let at = 12; at < file.size;) {
     const type = file.text(at, 4)
@@ -24,7 +24,8 @@ function* riffOutline(file: Region): Generator<string> {
     // these have a fixed size, but hold times, levels or the sizes of frames
     const varies = ['data', 'PEAK', 'idx1'].includes(type) || chunk.text(0, 4) === 'hdrl'
     const isCoded = ['VP8 ', 'VP8L', 'ALPH'].includes(type) || chunk.text(0, 4) === 'movi'
-    yield `${type} ${isCoded ? '' : varies ? chunk.size : chunk.digest()}`
+    if (type === 'EXIF') yield* exifOutline(chunk)
+    else yield `${type} ${isCoded ? '' : varies ? chunk.size : chunk.digest()}`
   }
 }
 

@@ -2,8 +2,9 @@ import { spawn } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { createInterface } from 'node:readline'
 import { Readable } from 'node:stream'
-import { MissingTool } from '../pair.ts'
+import { type Both, both, Mismatch, MissingTool } from '../pair.ts'
 import { expect } from '../region.ts'
+import type { StreamDifference } from './worst-region.ts'
 
 /** Streams a tool's output. Any error message counts as a failure, since decoders conceal damage and carry on. */
 export async function* outputOf(tool: 'ffmpeg' | 'ffprobe', args: readonly string[]): AsyncGenerator<Buffer> {
@@ -75,13 +76,27 @@ export function isDecoded({ codec_type: type }: StreamFacts): boolean {
   return type === 'video' || type === 'audio'
 }
 
+/** How one stream is decoded and compared. */
+export interface Decoding {
+  /** ffmpeg's output options */
+  readonly args: readonly string[]
+  readonly compare: (readers: Both<BlockReader>) => Promise<StreamDifference>
+}
+
+export async function readBoth([a, b]: Both<BlockReader>, size: number, place: string): Promise<Both<Uint8Array>> {
+  const blocks = await Promise.all([a.read(size), b.read(size)])
+  if (blocks[0].length === blocks[1].length) return blocks
+  const shorter = Math.min(blocks[0].length, blocks[1].length)
+  throw new Mismatch(place, ...both(blocks, ({ length }) => (length === shorter ? 'the end' : 'more')))
+}
+
 /** Cuts a stream into blocks of any size, in one reused buffer. */
 export class BlockReader {
-  readonly #source: AsyncGenerator<Buffer>
+  readonly #source: AsyncGenerator<Uint8Array>
   #rest: Buffer = Buffer.alloc(0)
   #block = new Uint8Array()
 
-  constructor(source: AsyncGenerator<Buffer>) {
+  constructor(source: AsyncGenerator<Uint8Array>) {
     this.#source = source
   }
 
@@ -93,7 +108,7 @@ export class BlockReader {
       if (this.#rest.length === 0) {
         const next = await this.#source.next()
         if (next.done === true) break
-        this.#rest = next.value
+        this.#rest = Buffer.from(next.value.buffer, next.value.byteOffset, next.value.length)
       }
       const copied = this.#rest.copy(this.#block, filled, 0, size - filled)
       this.#rest = this.#rest.subarray(copied)

@@ -1,9 +1,28 @@
+import { hash } from 'node:crypto'
 import { crc32 } from 'node:zlib'
 import { READ_BLOCK_BYTES, expect, type Region, Unsupported } from '../region.ts'
 
 // Outlines of image files; see containers.ts.
 
-export function* pngOutline(file: Region): Generator<string> {
+/** A part of an outline: a description that must be identical, or text that is no part of the picture. */
+export type Part = string | Region
+
+const MAX_EXIF_BYTES = 1024 * 1024
+
+/** Exif data counts apart from its dates, since it can turn a picture. */
+export function* exifOutline(exif: Region): Generator<Part> {
+  if (exif.size > MAX_EXIF_BYTES) return yield `Exif ${exif.digest()}`
+  const dates: Region[] = []
+  const undated = exif.text(0, exif.size).replaceAll(/\d{4}:\d\d:\d\d \d\d:\d\d:\d\d/g, (date, at: number) => {
+    dates.push(exif.slice(at, date.length))
+    return ''
+  })
+  yield `Exif ${exif.size} ${hash('sha256', undated)}`
+  yield* dates
+}
+
+/** Each chunk starts with its type. */
+export function* pngChunks(file: Region): Generator<Region> {
   let at = 8
   for (let type = ''; type !== 'IEND';) {
     const chunk = file.slice(at + 4, 4 + file.read(at, 4).readUInt32BE())
@@ -12,16 +31,35 @@ export function* pngOutline(file: Region): Generator<string> {
     let checksum = 0
     for (const block of chunk.blocks()) checksum = crc32(block, checksum)
     expect(checksum === file.read(at - 4, 4).readUInt32BE(), 'a chunk has a wrong checksum')
-    const isTime = chunk.size < 64 && /^(tIME|tEXt(date:|Creation Time))/.test(chunk.text(0, 32))
-    if (type === 'acTL') throw new Unsupported()
-    if (type !== 'IDAT') yield isTime ? type : `${type} ${chunk.digest()}`
+    yield chunk
   }
   expect(at === file.size, 'bytes follow the image')
 }
 
-const JPEG = { huffmanTable: 0xc4, end: 0xd9, scan: 0xda, quantizationTable: 0xdb } as const
+export function* pngOutline(file: Region): Generator<Part> {
+  let previous = ''
+  for (const chunk of pngChunks(file)) {
+    const type = chunk.text(0, 4)
+    if (type === 'acTL') throw new Unsupported()
+    // the chunks of pixels vary in number, but nothing may stand between them
+    if (type === 'IDAT') yield* previous === type ? [] : [type]
+    else if (['tIME', 'tEXt', 'zTXt', 'iTXt'].includes(type)) yield chunk
+    else if (type === 'eXIf') yield* exifOutline(chunk)
+    else yield `${type} ${chunk.digest()}`
+    previous = type
+  }
+}
 
-export function* jpegOutline(file: Region): Generator<string> {
+const JPEG = {
+  huffmanTable: 0xc4,
+  end: 0xd9,
+  scan: 0xda,
+  quantizationTable: 0xdb,
+  exifOrXmp: 0xe1,
+  comment: 0xfe
+} as const
+
+export function* jpegOutline(file: Region): Generator<Part> {
   let at = 2
   for (;;) {
     const head = file.read(at, 4)
@@ -30,7 +68,9 @@ export function* jpegOutline(file: Region): Generator<string> {
     if (marker === JPEG.end) break
     const segment = file.slice(at, 2 + head.readUInt16BE(2))
     const isTable = marker === JPEG.huffmanTable || marker === JPEG.quantizationTable
-    yield `segment ${marker.toString(16)} ${isTable ? '' : segment.digest()}`
+    if (marker === JPEG.exifOrXmp && segment.text(4, 5) === 'Exif\0') yield* exifOutline(segment)
+    else if (marker === JPEG.exifOrXmp || marker === JPEG.comment) yield segment
+    else yield `segment ${marker.toString(16)} ${isTable ? '' : segment.digest()}`
     at = marker === JPEG.scan ? nextMarker(file, at + segment.size) : at + segment.size
   }
   expect(at + 2 === file.size, 'bytes follow the image')
@@ -51,7 +91,7 @@ const TIFF_VALUE_BYTES = [0, 1, 1, 2, 4, 8, 1, 1, 2, 4, 8, 4, 8]
 const MAX_TIFF_STRIPS = 1_000_000
 
 /** ffmpeg reads only the first page, and only unsigned integers exactly. */
-export function* tiffOutline(file: Region): Generator<string> {
+export function* tiffOutline(file: Region): Generator<Part> {
   const isLittleEndian = file.text(0, 1) === 'I'
   const uint = (region: Region, at: number, bytes: number): number =>
     region.read(at, bytes)[isLittleEndian ? 'readUIntLE' : 'readUIntBE'](0, bytes)
@@ -70,6 +110,7 @@ export function* tiffOutline(file: Region): Generator<string> {
     if (TIFF.byteCounts.includes(tag))
       for (let at = 0; at < value.size; at += bytes) pixelBytes += uint(value, at, bytes)
     const varies = [...TIFF.offsets, ...TIFF.byteCounts, TIFF.dateTime].includes(tag)
+    if (tag === TIFF.dateTime) yield value
     yield `tag ${tag} ${type} ${varies ? count : value.digest()}`
   }
   // a directory that follows the pixels is aligned to two bytes

@@ -4,18 +4,26 @@ import { MIB } from '../../../model/units.ts'
 import { type Both, both, type FilePair, requireSame } from '../pair.ts'
 import { READ_BLOCK_BYTES, expect, firstDifferingByte, type Region, Unsupported } from '../region.ts'
 import { elementType, type ElementType } from './elements.ts'
-import { compareNumbers, type Locate, mismatchAt, type NumberSink } from './tolerance.ts'
+import { EPSILON, type Locate, mismatchAt, type NumberSink } from './survey.ts'
+import { compareNumbers } from './tolerance.ts'
 
 const MAX_HEADER_BYTES = 16 * MIB
 /** A matrix this narrow and long is a table, whose columns may have different units. */
 const TABLE = { maxColumns: 32, minRows: 64 } as const
 
 interface ArrayLayout {
+  /** in the place of a difference */
   readonly name: string
+  /** in rules */
+  readonly key: string | undefined
   readonly shape: readonly number[]
   readonly isColumnMajor: boolean
   /** the parts of an element: one, or several for complex numbers and records */
-  readonly fields: readonly { readonly type: ElementType; readonly column: number }[]
+  readonly fields: readonly {
+    readonly type: ElementType
+    readonly column: number
+    readonly name?: string | undefined
+  }[]
 }
 
 export async function compareNpy(pair: FilePair): Promise<void> {
@@ -30,21 +38,35 @@ export async function compareNpy(pair: FilePair): Promise<void> {
     'header',
     both([a, b], ({ version, header }) => [version, header.trim(), header])
   )
-  await compareArray(pair, npyLayout(a.header), [a.data, b.data])
+  // the arrays of an npz are named after their members, whereas a file's name varies between chunks
+  const layout = npyLayout(a.header, pair.isMember ? pair.name.replace(/\.npy$/, '') : undefined)
+  expect(a.data.size === sizeOf(layout) && b.data.size === sizeOf(layout), 'its size does not match its shape')
+  await compareArray(pair, layout, [a.data, b.data])
 }
 
-function npyLayout(header: string): ArrayLayout {
+function npyLayout(header: string, key: string | undefined): ArrayLayout {
   const [, descr = '', order, sizes = ''] =
     /^\{'descr': ?(.*), ?'fortran_order': ?(True|False), ?'shape': ?\(([\d, ]*)\)/.exec(header) ?? []
   const types = [...descr.matchAll(/'([<>|])([a-zA-Z])(\d+)(?:\[\w+\])?'(?=\)|$)/g)]
   // pickled objects, and records with nested fields
   if (types.length !== Math.max(1, descr.split("('").length - 1)) throw new Unsupported()
+  const names = [...descr.matchAll(/\('([^']*)'/g)].map(([, name]) => name)
   const fields = types.flatMap(([, byteOrder, kind = '', size], column) => {
     const bytes = Number(size) * (kind === 'U' ? 4 : kind === 'c' ? 0.5 : 1)
-    const field = { column, type: elementType(kind === 'c' ? 'f' : kind, bytes, byteOrder !== '>') }
+    const field = {
+      column,
+      name: names[column],
+      type: elementType(kind === 'c' ? 'f' : kind, bytes, byteOrder !== '>')
+    }
     return kind === 'c' ? [field, field] : [field]
   })
-  return { name: 'element', shape: (sizes.match(/\d+/g) ?? []).map(Number), isColumnMajor: order === 'True', fields }
+  return {
+    name: 'element',
+    key,
+    shape: (sizes.match(/\d+/g) ?? []).map(Number),
+    isColumnMajor: order === 'True',
+    fields
+  }
 }
 
 const Tensors = Type.Record(
@@ -82,24 +104,51 @@ export async function compareSafetensors(pair: FilePair): Promise<void> {
     const [, kind = 'b', bits = '8'] = /^(BF|F|I|U|C)(8|16|32|64)/.exec(dtype) ?? []
     const fields = [{ column: 0, type: elementType(kind.toLowerCase(), Number(bits) / 8) }]
     const data = both([a, b], file => file.data.slice(offsets[0], offsets[1] - offsets[0]))
-    await compareArray(pair, { name, shape, isColumnMajor: false, fields }, data)
+    await compareArray(pair, { name, key: name, shape, isColumnMajor: false, fields }, data)
   }
   expect(a.data.size === end && b.data.size === end, 'bytes follow the last tensor')
 }
 
+/** Compares two files that are nothing but elements of one type. */
+export async function compareStorage(pair: FilePair, name: string, kind: string, bytes: number): Promise<void> {
+  const [size, otherSize] = both(pair.regions, region => region.size)
+  requireSame('size', [[size], [otherSize]])
+  const fields = [{ column: 0, type: elementType(kind, bytes) }]
+  const shape = [Math.floor(size / bytes)]
+  await compareArray(pair, { name, key: name, shape, isColumnMajor: false, fields }, pair.regions)
+}
+
+function elementBytesOf({ fields }: ArrayLayout): number {
+  return fields.reduce((sum, { type }) => sum + type.bytes, 0)
+}
+
+function sizeOf(layout: ArrayLayout): number {
+  return layout.shape.reduce((product, length) => product * length, elementBytesOf(layout))
+}
+
+function isTableLayout({ fields, shape }: ArrayLayout): boolean {
+  const [rows = 0, columns = 0] = shape
+  return fields.length === 1 && shape.length === 2 && columns <= TABLE.maxColumns && rows >= TABLE.minRows
+}
+
 async function compareArray(pair: FilePair, layout: ArrayLayout, data: Both<Region>): Promise<void> {
   if (firstDifferingByte(...data) === undefined) return
-  const elementBytes = layout.fields.reduce((sum, { type }) => sum + type.bytes, 0)
-  const size = layout.shape.reduce((product, length) => product * length, elementBytes)
-  expect(data[0].size === size && data[1].size === size, 'its size does not match its shape')
-  if (elementBytes > READ_BLOCK_BYTES) throw new Unsupported()
-  await compareNumbers(pair, sink => walk(layout, elementBytes, data, sink))
+  const elementBytes = elementBytesOf(layout)
+  if (data[0].size !== sizeOf(layout) || elementBytes > READ_BLOCK_BYTES) throw new Unsupported()
+  const { fields, key } = layout
+  const isTable = isTableLayout(layout)
+  const fieldOf = (index: number) => fields.find(({ column }) => isTable || column === index)
+  await compareNumbers(pair, {
+    walk: sink => walk(layout, elementBytes, data, sink),
+    nameOf: column => fieldOf(column)?.name ?? key ?? (isTable ? String(column + 1) : undefined),
+    epsilonOf: column => fieldOf(column)?.type.epsilon ?? EPSILON.double
+  })
 }
 
 function walk(layout: ArrayLayout, elementBytes: number, data: Both<Region>, sink: NumberSink): void {
   const { shape, fields, isColumnMajor } = layout
   const [rows = 0, columns = 0] = shape
-  const isTable = fields.length === 1 && shape.length === 2 && columns <= TABLE.maxColumns && rows >= TABLE.minRows
+  const isTable = isTableLayout(layout)
   const blockBytes = READ_BLOCK_BYTES - (READ_BLOCK_BYTES % elementBytes)
   const [a, b] = [Buffer.alloc(blockBytes), Buffer.alloc(blockBytes)]
   const [viewA, viewB] = both([a, b], ({ buffer }) => new DataView(buffer))

@@ -1,8 +1,11 @@
+import { EPSILON } from './survey.ts'
+
 /** How the elements of a binary array are read. */
 export interface ElementType {
   readonly bytes: number
   /** set for floating-point types; all others must be identical */
   readonly read?: (view: DataView, at: number) => number
+  readonly epsilon: number
   readonly show: (bytes: Buffer) => string
 }
 
@@ -47,5 +50,6 @@ export function elementType(kind: string, bytes: number, isLittleEndian = true):
     const unsigned = BigInt(`0x${(isLittleEndian ? Buffer.from(element).reverse() : element).toString('hex')}`)
     return String(kind === 'i' ? BigInt.asIntN(8 * bytes, unsigned) : unsigned)
   }
-  return { bytes, read, show }
+  const ofTwoBytes = kind === 'bf' ? EPSILON.bfloat : EPSILON.half
+  return { bytes, read, show, epsilon: bytes === 8 ? EPSILON.double : bytes === 4 ? EPSILON.single : ofTwoBytes }
 }

@@ -3,14 +3,16 @@ import type * as DuckDB from '@duckdb/node-api'
 import { errorMessage } from '../../../model/errors.ts'
 import { sqlFiles, sqlName } from '../../engines/programs/tables/sql.ts'
 import { type Both, both, type FilePair, Mismatch, MissingTool, requireSame } from '../pair.ts'
-import { expect, Malformed, type Region } from '../region.ts'
+import { Malformed, type Region } from '../region.ts'
 import { withPaths } from '../scratch.ts'
-import { compareNumbers, type Locate } from './tolerance.ts'
+import { EPSILON, type Locate, type NumberSink } from './survey.ts'
+import { compareNumbers } from './tolerance.ts'
 
 /** The values at one path of a nested column, as a query of `row` and `v`. */
 interface Leaf {
   readonly name: string
-  readonly isFloat: boolean
+  /** set for floating-point types */
+  readonly epsilon?: number | undefined
   readonly query: (table: string) => string
 }
 
@@ -74,23 +76,25 @@ async function compareMetadata(db: DuckDB.DuckDBConnection, files: Both<string>,
   const others = regions.map(
     (region, i) => region.size - Number(dataBytes[i]?.[0]) - region.read(region.size - 8, 4).readUInt32LE() - 12
   )
-  expect(Math.max(...others) <= MAX_INDEX_RATIO * Math.min(...others), 'it has bytes outside its columns')
+  if (!(Math.max(...others) <= MAX_INDEX_RATIO * Math.min(...others)))
+    throw new Mismatch('bytes outside its columns', others[0], others[1])
 }
 
 function* leavesOf(type: DuckDB.DuckDBType, name: string, query: Leaf['query']): Generator<Leaf> {
   const { DuckDBTypeId: ids } = loadDuckDb()
   const part = (value: string) => (table: string) => `select row, ${value} as v from (${query(table)})`
   if (type.typeId === ids.STRUCT) {
-    yield { name, isFloat: false, query: part("if(v is null, null, 'a struct')") }
+    yield { name, query: part("if(v is null, null, 'a struct')") }
     for (const field of type.entryNames)
       yield* leavesOf(type.typeForEntry(field), `${name}.${field}`, part(`(v).${sqlName(field)}`))
   } else if (type.typeId === ids.LIST || type.typeId === ids.ARRAY) {
-    yield { name: `length of ${name}`, isFloat: false, query: part('len(v)') }
+    yield { name: `length of ${name}`, query: part('len(v)') }
     yield* leavesOf(type.valueType, name, part('unnest(v)'))
   } else if (type.typeId === ids.MAP) {
-    yield { name: `keys of ${name}`, isFloat: false, query: part('map_keys(v)') }
+    yield { name: `keys of ${name}`, query: part('map_keys(v)') }
     yield* leavesOf(type.valueType, name, part('unnest(map_values(v))'))
-  } else yield { name, isFloat: type.typeId === ids.FLOAT || type.typeId === ids.DOUBLE, query }
+  } else if (type.typeId === ids.FLOAT) yield { name, epsilon: EPSILON.single, query }
+  else yield { name, epsilon: type.typeId === ids.DOUBLE ? EPSILON.double : undefined, query }
 }
 
 async function compareLeaf(
@@ -101,14 +105,15 @@ async function compareLeaf(
 ): Promise<void> {
   const joined = `from (${leaf.query(tables[0])}) a positional join (${leaf.query(tables[1])}) b`
   const placeOf = (row: DuckDB.DuckDBValue | undefined): string => `row ${String(row)}, ${leaf.name}`
-  const differs = leaf.isFloat ? '(a.v is null) <> (b.v is null)' : 'a.v is distinct from b.v'
+  const { name, epsilon } = leaf
+  const differs = epsilon !== undefined ? '(a.v is null) <> (b.v is null)' : 'a.v is distinct from b.v'
   // this also reads every page: a stream would end in silence at a damaged one
   const found = await db.runAndReadAll(
     `select a.row, a.v::varchar, b.v::varchar ${joined} where ${differs} or a.row is distinct from b.row limit 1`
   )
   for (const [row, a, b] of found.getRows()) throw new Mismatch(placeOf(row), String(a), String(b))
-  if (!leaf.isFloat) return
-  await compareNumbers(pair, async sink => {
+  if (epsilon === undefined) return
+  const walk = async (sink: NumberSink): Promise<void> => {
     for await (const chunk of await db.stream(
       `select a.row, a.v::double, b.v::double ${joined} where a.v is not null`
     )) {
@@ -122,5 +127,6 @@ async function compareLeaf(
       for (const count = chunk.rowCount; i < count; i++)
         sink.add(0, a.getItem(i) as number, b.getItem(i) as number, locate)
     }
-  })
+  }
+  await compareNumbers(pair, { walk, nameOf: () => name, epsilonOf: () => epsilon })
 }

@@ -1,11 +1,21 @@
 import { READ_BLOCK_BYTES, type Region } from '../region.ts'
+import { EPSILON, unitAt } from './survey.ts'
 
 /** Longer numbers are compared as text. */
 const MAX_NUMBER_CHARS = 64
 /** Bytes that are always buffered after the position, unless the file ends. */
 export const LOOKAHEAD = 4 * MAX_NUMBER_CHARS
-const [PLUS, MINUS, POINT, ZERO, NINE, LOWER_E] = [0x2b, 0x2d, 0x2e, 0x30, 0x39, 0x65]
+const [PLUS, MINUS, POINT, ZERO, NINE] = [0x2b, 0x2d, 0x2e, 0x30, 0x39]
+const [LOWER_D, LOWER_E] = [0x64, 0x65]
 const POWERS_OF_TEN = Float64Array.from({ length: 23 }, (_, i) => Number(`1e${i}`))
+
+/** Fortran leaves out the letter before an exponent of three digits, as in 0.557-120. */
+const BARE_EXPONENT = /^[-+][1-3]\d\d(?![\w.])/
+/** A number with a sign may touch the one before it: in columns of fixed width, and as an imaginary part. */
+const TOUCHING = /^[-+]\d*\.\d+([de][-+]\d+)?(?![\w.])/i
+const IMAGINARY = /^([-+]\d+\.?\d*(e[-+]\d+)?)?[ij](?![\w.+-])/
+/** With fewer decimals, 1.5-2.5 is a range or a version. */
+const MIN_TOUCHING_DECIMALS = 3
 
 /** Bytes that join digits into a word, as in "v1.5", "1.2.3" or "a-0.5.png". Such digits are text. */
 export const IS_WORD_BYTE = Uint8Array.from({ length: 256 }, (_, byte) =>
@@ -25,8 +35,9 @@ export class TextCursor {
   decimals = 0
   digits = 0
   isInteger = false
-  /** bits for the spellings that JSON forbids: a plus sign, leading zeros or no digit, and a bare point */
+  /** bits for the spellings that JSON forbids: a plus sign, leading zeros or no digit, a bare point, and Fortran's */
   spelling = 0
+  isImaginary = false
 
   readonly #region: Region
   #offset = 0
@@ -64,10 +75,14 @@ export class TextCursor {
     const fraction = point < 0 ? 0 : at - point - 1
     if (whole + fraction === 0) return false
     let exponent = 0
-    const hasExponent = ((bytes[at] as number) | 0x20) === LOWER_E
+    const letter = (bytes[at] as number) | 0x20
+    const isBare =
+      whole <= 1 && fraction >= MIN_TOUCHING_DECIMALS && isSign(bytes[at]) && this.#matches(BARE_EXPONENT, at)
+    const isFortran = isBare || (letter === LOWER_D && point >= 0 && isSign(bytes[at + 1]))
+    const hasExponent = letter === LOWER_E || isFortran
     if (hasExponent) {
-      const exponentSign = bytes[++at]
-      if (exponentSign === MINUS || exponentSign === PLUS) at++
+      const exponentSign = bytes[isBare ? at : ++at]
+      if (isSign(exponentSign)) at++
       // "12e34" is more often a hash than a number
       else if (point < 0) return false
       const from = at
@@ -76,7 +91,12 @@ export class TextCursor {
       if (exponentSign === MINUS) exponent = -exponent
     }
     // a full stop may follow
-    if (IS_WORD_BYTE[bytes[bytes[at] === POINT ? at + 1 : at] as number] === 1) return false
+    const isJoined = IS_WORD_BYTE[bytes[bytes[at] === POINT ? at + 1 : at] as number] === 1
+    const isComplex =
+      isJoined && (point >= 0 || hasExponent || isSign(bytes[at]) || isSign(sign)) && this.#matches(IMAGINARY, at)
+    const mayTouch = point >= 0 && (hasExponent || fraction >= MIN_TOUCHING_DECIMALS)
+    if (isJoined && !isComplex && !(mayTouch && this.#matches(TOUCHING, at))) return false
+    this.isImaginary = isComplex && !isSign(bytes[at])
     const decimals = fraction - exponent
     const size = mantissa / (POWERS_OF_TEN[decimals] ?? 10 ** decimals)
     this.value = sign === MINUS ? -size : size
@@ -85,8 +105,22 @@ export class TextCursor {
     this.digits = digits
     this.isInteger = fraction === 0 && !hasExponent
     const isPadded = whole === 0 || (whole > 1 && bytes[first] === ZERO)
-    this.spelling = (sign === PLUS ? 1 : 0) | (isPadded ? 2 : 0) | (point >= 0 && fraction === 0 ? 4 : 0)
+    this.spelling =
+      (sign === PLUS && !this.isImaginary ? 1 : 0) |
+      (isPadded ? 2 : 0) |
+      (point >= 0 && fraction === 0 ? 4 : 0) |
+      (isFortran ? 8 : 0)
     return size < Infinity
+  }
+
+  #matches(pattern: RegExp, at: number): boolean {
+    return pattern.test(this.bytes.toString('latin1', at, at + MAX_NUMBER_CHARS))
+  }
+
+  /** Whether the number could be a printed float32. */
+  fitsSingle(): boolean {
+    const { value, decimals } = this
+    return Math.abs(Math.fround(value) - value) <= unitAt(decimals) / 2 + 4 * EPSILON.double * Math.abs(value)
   }
 
   numberText(): string {
@@ -109,6 +143,10 @@ export class TextCursor {
     const parts = [before.subarray(before.lastIndexOf('\n') + 1), lineEnd < 0 ? after : after.subarray(0, lineEnd)]
     return JSON.stringify(Buffer.concat(parts).toString())
   }
+}
+
+function isSign(byte: number | undefined): boolean {
+  return byte === PLUS || byte === MINUS
 }
 
 function isDigit(byte = 0): boolean {

@@ -1,23 +1,31 @@
 import { both, type FilePair, Mismatch } from '../pair.ts'
 import { IS_WORD_BYTE, LOOKAHEAD, TextCursor } from './text-cursor.ts'
 import { syntaxOf, type TextSyntax } from './text-syntax.ts'
-import { compareNumbers, type Locate, type NumberSink } from './tolerance.ts'
+import type { Locate, NumberSink } from './survey.ts'
+import { compareNumbers, namedCloseness } from './tolerance.ts'
 import type { DifferenceSeverity } from '../../../model/comparison.ts'
 
-const [NEWLINE, SPACE] = [0x0a, 0x20]
+const [NEWLINE, SPACE, PLUS, MINUS] = [0x0a, 0x20, 0x2b, 0x2d]
 const MAX_PADDING = 32
+const HEAD_BYTES = 64 * 1024
 
 /** Text, CSV and JSON are equal if they differ only in floating-point numbers. Nothing is parsed into a tree. */
 export async function compareText(pair: FilePair): Promise<void> {
-  const newSyntax = (): TextSyntax => syntaxOf(pair.name, pair.regions[0].text(0, 4096))
-  await compareNumbers(pair, sink => walk(pair, newSyntax(), sink), newSyntax().isTable)
+  const newSyntax = syntaxOf(pair.name, pair.regions[0].read(0, HEAD_BYTES).toString())
+  let syntax = newSyntax()
+  await compareNumbers(pair, {
+    walk: sink => walk(pair, (syntax = newSyntax()), sink),
+    nameOf: column => syntax.nameOf(column),
+    isTable: syntax.isTable
+  })
 }
 
-function walk({ regions, rule, report }: FilePair, syntax: TextSyntax, sink: NumberSink): void {
+function walk({ regions, rule, report, demandsIdentity }: FilePair, syntax: TextSyntax, sink: NumberSink): void {
   const [a, b] = both(regions, region => new TextCursor(region))
-  const precision = { decimals: 0, digits: 0, hasInteger: false }
+  const precision = { decimals: 0, digits: 0, hasInteger: false, fitsSingle: false }
   let line = 1
   let numbers = 0
+  let column = 0
   let isInWord = false
   let watchesSpelling = rule.tolerance === 0
   const locate: Locate = () => ({
@@ -31,23 +39,32 @@ function walk({ regions, rule, report }: FilePair, syntax: TextSyntax, sink: Num
     if (a.at === a.end && b.at === b.end) return
     if (!isInWord && syntax.allowsNumber && areNumbers(a, b, syntax.isTable)) {
       numbers++
-      const column = syntax.onNumber()
-      if (a.isInteger && b.isInteger) {
+      // an imaginary part has the rounding errors of its real part
+      if (!a.isImaginary || numbers === 1) column = syntax.onNumber()
+      if (a.isInteger && b.isInteger && (isSameText(a, b) || !namedCloseness(rule, syntax.nameOf(column)))) {
         if (!isSameText(a, b)) throw new Mismatch(locate().place, a.numberText(), b.numberText(), severityAt(a, b))
       } else {
         precision.decimals = Math.max(a.decimals, b.decimals)
         precision.digits = Math.max(a.digits, b.digits)
         precision.hasInteger = a.isInteger || b.isInteger
+        precision.fitsSingle = a.fitsSingle() && b.fitsSingle()
         sink.add(column, a.value, b.value, locate, precision)
         // without a tolerance, even digits beyond double precision count
         if (watchesSpelling && !isSameText(a, b)) {
-          if (a.value === b.value) report({ severity: 'near', ...locate(), tolerance: Number.EPSILON })
+          if (a.value === b.value)
+            report({
+              severity: 'near',
+              ...locate(),
+              tolerance: Number.EPSILON,
+              ...(demandsIdentity ? { noise: [] } : {})
+            })
           watchesSpelling = false
         }
       }
       a.at = a.numberEnd
       b.at = b.numberEnd
-      isInWord = true
+      // only a sign starts the next number at once
+      isInWord = a.bytes[a.at] !== MINUS && a.bytes[a.at] !== PLUS && b.bytes[b.at] !== MINUS
       continue
     }
     const byte = a.bytes[a.at] as number

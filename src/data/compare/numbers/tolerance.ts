@@ -1,179 +1,188 @@
-import { DEFAULT_TOLERANCE, relativeSize } from '../../../model/comparison.ts'
-import { type FilePair, type FileDifference, Mismatch, NEAR_FACTOR } from '../pair.ts'
+import { type Closeness, type CompareRule, DEFAULT_TOLERANCE, relativeSize } from '../../../model/comparison.ts'
+import { type FilePair, type FileDifference, NEAR_FACTOR } from '../pair.ts'
+import { ColumnLimits, commonMagnitude } from './column-limits.ts'
+import {
+  EPSILON,
+  isBeyondCancellation,
+  type Locate,
+  MAX_COLUMNS,
+  mismatchAt,
+  type NumberSink,
+  type Precision,
+  Survey
+} from './survey.ts'
 
-// Two numbers are equal if they differ by at most the tolerance times their own magnitude, or times the median
-// magnitude of their column: cancellation leaves small elements with the rounding errors of large ones. Magnitudes are
-// the smaller of the two results', so that neither can inflate them.
-//
-// A first pass finds the medians, and usually settles the matter. A second one locates the differences.
-
-/** How a pair of numbers is printed, at the finer precision of the two. */
-export interface Precision {
-  readonly decimals: number
-  readonly digits: number
-  /** one of the two is printed as an integer */
-  readonly hasInteger: boolean
+/** The floating-point numbers of two files. */
+export interface Numbers {
+  /** Is called twice, and checks everything besides these numbers itself. */
+  readonly walk: (sink: NumberSink) => void | Promise<void>
+  /** the name by which a rule selects a column; called after the first walk */
+  readonly nameOf: (column: number) => string | undefined
+  /** of a column's stored type; default: double precision */
+  readonly epsilonOf?: (column: number) => number
+  /** columns are positions in a row, rather than names */
+  readonly isTable?: boolean
 }
 
-/** Where a walk is, with both values as they are written. */
-export type Locate = () => Pick<FileDifference, 'place' | 'expected' | 'actual'>
-
-export interface NumberSink {
-  add: (column: number, a: number, b: number, locate: Locate, precision?: Precision) => void
-}
-
-/** Later columns share the last one's median. */
-export const MAX_COLUMNS = 2048
 /** A table with so many columns and so few rows holds vectors, and its columns are too short for a median. */
 const WIDE_TABLE = { minColumns: 32, maxRows: 16 } as const
 
-// A histogram has four buckets for each power of two: the exponent and two bits of the mantissa.
-const BUCKET_SHIFT = 18
-const BUCKETS = 1 << (31 - BUCKET_SHIFT)
-const bits = new DataView(new ArrayBuffer(8))
-/** Decimal fractions are inexact, so one unit of the last digit can come out slightly larger. */
-const UNIT_MARGIN = 1.001
+/** A first pass describes the columns, and a second one judges each pair by its column. */
+export async function compareNumbers(pair: FilePair, numbers: Numbers): Promise<void> {
+  const { walk, nameOf, epsilonOf = () => EPSILON.double, isTable = false } = numbers
+  const survey = new Survey(epsilonOf)
+  await walk(survey)
+  const columns = Object.values(survey.columns)
+  if (columns.every(it => it.differing.count === 0 && (it.hasFractions || !it.hasIntegers))) return
+  const isShort = columns.slice(0, MAX_COLUMNS).every(({ count }) => count < WIDE_TABLE.maxRows)
+  const common = isTable && isShort && columns.length >= WIDE_TABLE.minColumns ? commonMagnitude(columns) : undefined
+  const limits = survey.columns.map(column => new ColumnLimits(column, common ?? commonMagnitude([column])))
+  const residualOf = residualTest(Object.values(limits))
+  const judged = limits.map((ofColumn, index): JudgedColumn => {
+    const name = index < MAX_COLUMNS ? nameOf(index) : undefined
+    const named = namedCloseness(pair.rule, name)
+    const { relative, absolute } = named ?? pair.rule
+    const isStated = (named ?? relative ?? absolute) !== undefined
+    const closeness = isStated ? { relative: relative ?? 0, absolute: absolute ?? 0 } : undefined
+    const residual = residualOf(ofColumn)
+    return { limits: ofColumn, name, isNamed: named !== undefined, closeness, residual, noise: 0, hasFailed: false }
+  })
+  const judge = new Judge(judged, pair)
+  await walk(judge)
+  judge.conclude()
+}
 
-class Column {
-  readonly histogram = new Uint32Array(BUCKETS)
-  count = 0
-  median = 0
-  /** among the pairs whose own magnitude does not cover it */
-  maxDifference = 0
-  maxDecimals = -Infinity
-  maxDigits = 0
-  hasFractions = false
-  hasIntegers = false
+export function namedCloseness({ columns }: CompareRule, name: string | undefined): Closeness | undefined {
+  return name !== undefined && columns !== undefined && Object.hasOwn(columns, name) ? columns[name] : undefined
+}
 
-  /** One unit of the last digit. Trailing zeros may be omitted, so the finest precision in the column counts. */
-  unitOf(magnitude: number, { decimals }: Precision): number {
-    const byDigits = this.maxDigits - 1 - Math.floor(Math.log10(magnitude))
-    return UNIT_MARGIN * 10 ** -Math.max(decimals, Math.min(this.maxDecimals, byDigits))
+/** A column that is all noise: at the rounding level of the other numbers, or else tiny beside them. */
+type Residual = 'rounding' | 'tiny' | undefined
+
+const RESIDUAL = { minDifference: 1e-3, doubleUnits: 2 ** 12, singleUnits: 64, maxMagnitude: 1000, margin: 30 } as const
+
+function residualTest(all: readonly ColumnLimits[]): (limits: ColumnLimits) => Residual {
+  const largest = all.toSorted((a, b) => b.median - a.median).slice(0, 2)
+  return limits => {
+    if (limits.typicalDifference < RESIDUAL.minDifference) return undefined
+    const other = largest.find(it => it !== limits && it.median > 0)
+    // dates and other large offsets say nothing about rounding
+    const magnitude = Math.min(other?.median ?? 1, RESIDUAL.maxMagnitude)
+    const isSingle = Math.min(limits.epsilon, other?.epsilon ?? 1) >= EPSILON.single
+    const rounding = isSingle ? RESIDUAL.singleUnits * EPSILON.single : RESIDUAL.doubleUnits * EPSILON.double
+    const { maxDiffering } = limits.column
+    if (maxDiffering <= rounding * magnitude) return 'rounding'
+    return maxDiffering <= DEFAULT_TOLERANCE * Math.min(magnitude, 1) ? 'tiny' : undefined
   }
 }
 
-/** The lower edge of the bucket with the median. */
-function medianOf(columns: readonly Column[]): number {
-  let left = columns.reduce((sum, { count }) => sum + count, 0) / 2
-  let bucket = 0
-  for (; bucket < BUCKETS; bucket++) {
-    for (const { histogram } of columns) left -= histogram[bucket] ?? 0
-    if (left <= 0) break
-  }
-  bits.setBigUint64(0, BigInt(bucket) << BigInt(32 + BUCKET_SHIFT))
-  return bits.getFloat64(0)
+interface JudgedColumn {
+  readonly limits: ColumnLimits
+  readonly name: string | undefined
+  readonly isNamed: boolean
+  /** replaces the tolerance */
+  readonly closeness: Required<Closeness> | undefined
+  readonly residual: Residual
+  /** the largest scaled difference, apart from those in the last printed digit */
+  noise: number
+  hasFailed: boolean
 }
 
-class Survey implements NumberSink {
-  readonly columns: Column[] = []
-  readonly #tolerance: number
+/** A stated limit may be too tight for honest noise, but hardly by this factor. */
+const MAX_UNDERESTIMATE = 1000
+/** Decimal fractions are inexact, so a difference of exactly `absolute` can come out slightly larger. */
+const CLOSENESS_MARGIN = 1 + 1e-9
 
-  constructor(tolerance: number) {
-    this.#tolerance = tolerance
-  }
-
-  add(index: number, a: number, b: number, locate: Locate, precision?: Precision): void {
-    const column = (this.columns[Math.min(index, MAX_COLUMNS)] ??= new Column())
-    const difference = Math.abs(a - b)
-    if (!(difference < Infinity)) {
-      if (Object.is(a, b)) return
-      throw mismatchAt(locate)
-    }
-    if (precision !== undefined) {
-      if (precision.decimals > column.maxDecimals) column.maxDecimals = precision.decimals
-      if (precision.digits > column.maxDigits) column.maxDigits = precision.digits
-      if (precision.hasInteger) column.hasIntegers = true
-      else column.hasFractions = true
-    }
-    // the zeros of a sparse array say nothing about its magnitude
-    if (a === 0 && b === 0) return
-    const magnitude = Math.min(Math.abs(a), Math.abs(b))
-    bits.setFloat64(0, magnitude, true)
-    const bucket = bits.getUint32(4, true) >>> BUCKET_SHIFT
-    column.histogram[bucket] = (column.histogram[bucket] as number) + 1
-    column.count++
-    if (difference > column.maxDifference && difference > this.#tolerance * magnitude) column.maxDifference = difference
-  }
-
-  /** Sets the medians, and returns true if they already show that all pairs are equal. */
-  settle(isTable: boolean): boolean {
-    const columns = Object.values(this.columns)
-    const isShort = columns.slice(0, MAX_COLUMNS).every(({ count }) => count < WIDE_TABLE.maxRows)
-    const common = isTable && isShort && columns.length >= WIDE_TABLE.minColumns ? medianOf(columns) : undefined
-    for (const column of columns) column.median = common ?? medianOf([column])
-    return columns.every(({ median, maxDifference, maxDecimals, hasFractions, hasIntegers }) => {
-      const unit = hasFractions && this.#tolerance > 0 ? UNIT_MARGIN * 10 ** -maxDecimals : 0
-      return (hasFractions || !hasIntegers) && maxDifference <= Math.max(unit, this.#tolerance * median)
-    })
-  }
-}
-
-export function mismatchAt(locate: Locate): Mismatch {
-  const { place, expected, actual } = locate()
-  return new Mismatch(place, expected, actual)
-}
-
-/** A quantized model turns rounding errors into noise of up to the median magnitude, in many of its outputs. */
-const NOISE = { minPairs: 32, maxSize: 2 } as const
-
-/** Finds the first and the largest difference. */
+/** Finds the first and the largest difference, and the largest one that is accepted. */
 class Judge implements NumberSink {
-  readonly #columns: readonly Column[]
-  readonly #tolerance: number
+  readonly #columns: readonly JudgedColumn[]
+  readonly #pair: FilePair
   #first: FileDifference | undefined
   readonly #largest: { near?: FileDifference; different?: FileDifference } = {}
-  /** pairs that are not near, by whether the second value is the higher one */
-  readonly #far = { higher: 0, lower: 0 }
+  #acceptedSize = 0
 
-  constructor({ columns }: Survey, tolerance: number) {
+  constructor(columns: readonly JudgedColumn[], pair: FilePair) {
     this.#columns = columns
-    this.#tolerance = tolerance
+    this.#pair = pair
   }
 
   add(index: number, a: number, b: number, locate: Locate, precision?: Precision): void {
-    const tolerance = this.#tolerance
-    const column = this.#columns[Math.min(index, MAX_COLUMNS)] as Column
+    const column = this.#columns[Math.min(index, MAX_COLUMNS)] as JudgedColumn
+    const { limits, closeness } = column
     // "%g" prints 1.0 as 1, but appending ".0" must not give a column of integers a tolerance
-    if (precision?.hasInteger === true && !column.hasFractions) throw mismatchAt(locate)
+    if (precision?.hasInteger === true && !limits.column.hasFractions && !column.isNamed) throw mismatchAt(locate)
     const difference = Math.abs(a - b)
-    const scale = Math.max(column.median, Math.min(Math.abs(a), Math.abs(b)))
-    if (!(difference > tolerance * scale)) return
-    const unit = precision === undefined ? 0 : column.unitOf(Math.max(Math.abs(a), Math.abs(b)), precision)
-    if (tolerance > 0 && difference <= unit) return
-    const usual = Math.max(unit, Math.max(tolerance, DEFAULT_TOLERANCE) * scale)
-    const severity = difference <= NEAR_FACTOR * usual ? 'near' : 'different'
-    if (severity === 'different') this.#far[b > a ? 'higher' : 'lower']++
+    if (!(difference > 0)) return
+    const scale = limits.scaleOf(a, b)
+    if (difference / scale > column.noise && difference > limits.unit(a, b, precision))
+      column.noise = difference / scale
+    const allowed = this.#limitOf(column, a, b, precision)
+    if (!(difference <= allowed)) return this.#reject(column, a, b, allowed, locate, precision)
+    // a residual is wrong by its whole size, which must not hide the other differences
+    const size =
+      difference /
+      Math.max(
+        scale,
+        difference,
+        ((closeness?.absolute ?? 0) * Number(column.residual !== undefined)) / DEFAULT_TOLERANCE
+      )
+    if (size <= this.#acceptedSize) return
+    this.#acceptedSize = size
+    this.#pair.accept({ ...locate(), size })
+  }
+
+  #limitOf({ limits, closeness }: JudgedColumn, a: number, b: number, precision: Precision | undefined): number {
+    if (closeness !== undefined)
+      return CLOSENESS_MARGIN * (closeness.absolute + closeness.relative * Math.min(Math.abs(a), Math.abs(b)))
+    return limitUnder(this.#pair.rule.tolerance, limits, a, b, precision)
+  }
+
+  #reject(column: JudgedColumn, a: number, b: number, allowed: number, locate: Locate, precision?: Precision): void {
+    const { limits, residual } = column
+    const [difference, magnitude] = [Math.abs(a - b), Math.min(Math.abs(a), Math.abs(b))]
+    const usual = limitUnder(undefined, limits, a, b, precision)
+    const unit = limits.unit(a, b, precision)
+    column.hasFailed ||= !this.#pair.demandsIdentity || difference > usual
+    const honest = Math.max(allowed, Math.min(usual, Math.max(unit, MAX_UNDERESTIMATE * allowed || Infinity)))
+    const isResidual = residual === 'rounding' && !isBeyondCancellation(difference, magnitude)
+    const severity = difference <= NEAR_FACTOR * honest || isResidual ? 'near' : 'different'
     // any tolerance above 0 accepts the last digit
-    const needed = Math.min(difference / scale, difference <= unit ? DEFAULT_TOLERANCE / NEAR_FACTOR : Infinity)
+    const byScale = Math.min(difference / limits.scaleOf(a, b), difference <= unit ? DEFAULT_TOLERANCE / 2 : Infinity)
+    const needed = difference > limits.whole(a, b, precision) ? Infinity : byScale
     const known = this.#largest[severity]
     if (known !== undefined && needed <= relativeSize(known)) return
-    const finding = { severity, ...locate(), ...(needed < Infinity ? { tolerance: needed } : {}) } as const
+    const finding: FileDifference = {
+      severity,
+      ...locate(),
+      ...(needed < Infinity ? { tolerance: needed } : {}),
+      noise: []
+    }
     this.#largest[severity] = finding
     this.#first ??= finding
   }
 
-  findings(): readonly FileDifference[] {
-    const largest = this.#largest.different ?? this.#largest.near
-    if (this.#first === undefined || largest === undefined) return []
-    const { higher, lower } = this.#far
-    const isNoise = 2 * Math.min(higher, lower) >= NOISE.minPairs && relativeSize(largest) < NOISE.maxSize
-    return [this.#first, largest].map(finding => (isNoise ? { ...finding, severity: 'uncertain' } : finding))
+  conclude(): void {
+    for (const { limits, name, residual, noise, hasFailed } of Object.values(this.#columns)) {
+      const { differing, maxDiffering } = limits.column
+      if (differing.count === 0) continue
+      const closeness = residual === undefined ? limits.covering(noise) : { absolute: RESIDUAL.margin * maxDiffering }
+      this.#pair.measure({ name, closeness, hasFailed })
+    }
+    for (const finding of [this.#first, this.#largest.different ?? this.#largest.near])
+      if (finding !== undefined) this.#pair.report(finding)
   }
 }
 
-/**
- * Compares the floating-point numbers that `walk` finds. It may be called twice, and checks everything else itself.
- * @param isTable columns are positions in a row, rather than names
- */
-export async function compareNumbers(
-  { rule: { tolerance = DEFAULT_TOLERANCE }, report }: FilePair,
-  walk: (sink: NumberSink) => void | Promise<void>,
-  isTable = false
-): Promise<void> {
-  const survey = new Survey(tolerance)
-  await walk(survey)
-  if (survey.settle(isTable)) return
-  const judge = new Judge(survey, tolerance)
-  await walk(judge)
-  for (const finding of judge.findings()) report(finding)
+/** @param tolerance undefined for the default rule */
+function limitUnder(
+  tolerance: number | undefined,
+  limits: ColumnLimits,
+  a: number,
+  b: number,
+  precision: Precision | undefined
+): number {
+  if (tolerance === 0) return 0
+  const limit = tolerance === undefined ? limits.usual(a, b) : limits.stated(tolerance, a, b)
+  const withUnit = Math.abs(a - b) <= limit ? limit : Math.max(limit, limits.unit(a, b, precision))
+  return Math.min(withUnit, limits.whole(a, b, precision))
 }

@@ -1,0 +1,102 @@
+import { compareRulesOf, ruleFinder } from '../../data/compare/rules.ts'
+import { type Manifest, usesBuiltinComparator } from '../../model/block.ts'
+import { type CompareRules, DEFAULT_TOLERANCE, type Difference } from '../../model/comparison.ts'
+import { globOf, proposedRule, ruleForNoise, widened } from '../../model/proposed-rules.ts'
+import type { KeptRun, RunComparer } from './compare-runs.ts'
+
+/** Manifest fields under which an app's runs count as equal. */
+export interface Proposal {
+  readonly determinism: 'fuzzy' | 'class'
+  readonly compare?: CompareRules
+}
+
+/** Several runs of one chunk. */
+export interface RunsToCompare {
+  readonly manifest: Manifest
+  readonly compare: RunComparer
+  readonly baseline: KeptRun
+  readonly others: readonly KeptRun[]
+}
+
+/** The largest difference of each file in each run, by the manifest's rules or else by exact content. */
+export async function declaredDifferences(runs: RunsToCompare): Promise<readonly Difference[]> {
+  return await differencesUnder(
+    runs,
+    compareRulesOf(runs.manifest),
+    usesBuiltinComparator(runs.manifest) ? undefined : 0
+  )
+}
+
+async function differencesUnder(
+  { compare, baseline, others }: RunsToCompare,
+  rules: CompareRules,
+  tolerance?: number
+): Promise<readonly Difference[]> {
+  const differences: Difference[] = []
+  for (const other of others) differences.push(...(await compare({ rules, tolerance }, baseline, other)).largest)
+  return differences
+}
+
+/** Leaving out any other file would leave a result unverified. */
+const LOG_NAME = /(^|[^a-z])(logs?|stderr|timings?)([^a-z]|$)/i
+/** A command comes first, and only its output shows the noise. The last round confirms the rules. */
+const MAX_ROUNDS = 4
+
+/** The manifest's rules, with those that accept the runs. Undefined if some difference needs too much. */
+export async function acceptingRules(runs: RunsToCompare): Promise<CompareRules | undefined> {
+  let rules = compareRulesOf(runs.manifest)
+  for (let round = 0; round < MAX_ROUNDS; round++) {
+    const differences = await differencesUnder(runs, rules)
+    if (differences.length === 0) return rules
+    const before = JSON.stringify(rules)
+    for (const difference of differences) {
+      const { file } = difference
+      const isLog = LOG_NAME.test(file) && runs.baseline.files.length > 1
+      const proposed = isLog ? { glob: globByName(file), rule: { ignore: true } } : proposedRule(difference)
+      if (proposed === undefined) return undefined
+      rules = { ...rules, [proposed.glob]: widened(rules[proposed.glob] ?? {}, proposed.rule) }
+    }
+    if (JSON.stringify(rules) === before) break
+  }
+  return undefined
+}
+
+/** A number in a name is probably that of the chunk. */
+function globByName(file: string): string {
+  return file.replaceAll(/[*?[{\\]/g, '\\$&').replaceAll(/\d+(?=.*\.)/g, '*')
+}
+
+/** A limit is worth stating if it is this much tighter than the default. */
+const MAX_TIGHT_RELATIVE = DEFAULT_TOLERANCE / 10
+
+/** Adds limits for the columns whose measured noise is far below the default, where the rules state none. */
+export async function tightenedRules(runs: RunsToCompare, rules: CompareRules): Promise<CompareRules> {
+  const ruleOf = ruleFinder({ rules })
+  const exact = { relative: 0, absolute: 0 }
+  const measuring = Object.entries({ '*': {}, ...rules } as CompareRules).map(([glob, rule]) => [
+    glob,
+    { ...rule, ...exact }
+  ])
+  let measured: CompareRules = {}
+  const noisy = new Set<string>()
+  for (const difference of await differencesUnder(runs, Object.fromEntries(measuring) as CompareRules)) {
+    const { tolerance, relative, absolute, columns = {} } = ruleOf(difference.file)
+    if ((relative ?? absolute) !== undefined || (tolerance ?? DEFAULT_TOLERANCE) < DEFAULT_TOLERANCE) continue
+    const glob = globOf(difference.file)
+    for (const noise of difference.noise ?? []) {
+      const key = JSON.stringify([glob, noise.column])
+      const isStated = noise.column !== undefined && Object.hasOwn(columns, noise.column)
+      if (isStated || (noise.relative ?? 1) > MAX_TIGHT_RELATIVE) noisy.add(key)
+      else measured = { ...measured, [glob]: widened(measured[glob] ?? {}, ruleForNoise([noise]) ?? {}) }
+    }
+  }
+  let tightened = rules
+  for (const [glob, { columns = {}, ...ofFile }] of Object.entries(measured)) {
+    const isQuiet = (column?: string): boolean => !noisy.has(JSON.stringify([glob, column]))
+    const quiet = Object.fromEntries(Object.entries(columns).filter(([column]) => isQuiet(column)))
+    const rule = { ...(isQuiet() ? ofFile : {}), ...(Object.keys(quiet).length > 0 ? { columns: quiet } : {}) }
+    if (Object.keys(rule).length > 0) tightened = { ...tightened, [glob]: widened(tightened[glob] ?? {}, rule) }
+  }
+  // a glob may match files whose noise was not measured
+  return tightened === rules || (await differencesUnder(runs, tightened)).length > 0 ? rules : tightened
+}
