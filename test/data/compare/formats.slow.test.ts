@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process'
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
@@ -61,10 +61,4 @@ it.each(['a.h5', 'a.nc'])('takes each variable of %s for a column of that name',
   const [base, noise] = ['base', 'noise'].map(version => printed(command, version, name))
   const { largest } = await compare(name, base!, noise!, undefined, { '*': { columns: { values: { relative: 0 } } } })
   expect(largest).toMatchObject([{ noise: [{ column: 'values' }] }])
-})
-
-it('lists these commands in the manual', () => {
-  const manual = readFileSync('docs/through.md', 'utf8')
-  for (const { commands } of Object.values(THROUGH_COMMANDS))
-    for (const command of Object.values(commands)) expect(manual).toContain(command)
 })

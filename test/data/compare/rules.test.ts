@@ -41,7 +41,7 @@ describe('the default rule', () => {
 
   it('keeps only the checks of whole numbers and fill values under a stated tolerance', async () => {
     const dates = (shift: number): string => lines(10, i => 2_460_000 + uniform(i) + shift)
-    const ids = (shift: number): string => lines(10, i => `${12_345_671 + i + shift}.0`)
+    const ids = (shift: number): string => lines(10, i => `${22_345_671 + i + shift}.0`)
     const filled = (shift: number): string => lines(50, i => fill(i, '9.97e+36', 280 + uniform(i) + shift))
     expect((await compare('a.txt', dates(0), dates(200), 1e-4)).largest).toEqual([])
     expect((await compare('a.txt', ids(0), ids(1), 1e-4)).largest).toHaveLength(1)
@@ -130,7 +130,7 @@ describe('a proposed rule', () => {
 
   it.each([
     ['a number of another size', '{"a": 0.91}', '{"a": 0.12}'],
-    ['a residual beside changed text', '{"r": 1e-15, "a": "x"}', '{"r": 2e-15, "a": "y"}'],
+    ['a residual beside changed text', '{"r": 1.1e-15, "a": "x"}', '{"r": 2.2e-15, "a": "y"}'],
     ['a comment beside a changed row', '# 1 May\na 1\n', '# 2 May\na 2\n'],
     ['a file of nothing but comments', '# 1 May\n', '# 2 May\n'],
     ['a table with a time in each row', lines(20, i => `10:00:0${i % 10} a`), lines(20, i => `10:00:0${i % 10} b`)]
@@ -141,7 +141,7 @@ describe('a proposed rule', () => {
   })
 
   it('covers a comment and the noise below it at once', async () => {
-    const { largest } = await compare('a.txt', '# 1 May\nx: 1.5\nr: 1e-15\n', '# 2 May\nx: 1.5\nr: 2e-15\n')
+    const { largest } = await compare('a.txt', '# 1 May\nx: 1.5\nr: 1.1e-15\n', '# 2 May\nx: 1.5\nr: 2.2e-15\n')
     expect(proposedRule(largest[0]!)?.rule).toEqual({
       through: "grep -av '^#' {}",
       columns: { r: { absolute: 1e-13 } }

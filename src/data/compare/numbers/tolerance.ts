@@ -1,5 +1,5 @@
 import { type Closeness, type CompareRule, DEFAULT_TOLERANCE, relativeSize } from '../../../model/comparison.ts'
-import { type FilePair, type FileDifference, NEAR_FACTOR } from '../pair.ts'
+import { type Both, type FilePair, type FileDifference, NEAR_FACTOR } from '../pair.ts'
 import { ColumnLimits, commonMagnitude } from './column-limits.ts'
 import {
   EPSILON,
@@ -68,7 +68,7 @@ function residualTest(all: readonly ColumnLimits[]): (limits: ColumnLimits) => R
     const other = largest.find(it => it !== limits && it.median > 0)
     // dates and other large offsets say nothing about rounding
     const magnitude = Math.min(other?.median ?? 1, RESIDUAL.maxMagnitude)
-    const isSingle = Math.min(limits.epsilon, other?.epsilon ?? 1) >= EPSILON.single
+    const isSingle = Math.min(limits.epsilon, other?.epsilon ?? 0) >= EPSILON.single
     const rounding = isSingle ? RESIDUAL.singleUnits * EPSILON.single : RESIDUAL.doubleUnits * EPSILON.double
     const { maxDiffering } = limits.column
     if (maxDiffering <= rounding * magnitude) return 'rounding'
@@ -110,22 +110,26 @@ class Judge implements NumberSink {
     const column = this.#columns[Math.min(index, MAX_COLUMNS)] as JudgedColumn
     const { limits, closeness } = column
     // "%g" prints 1.0 as 1, but appending ".0" must not give a column of integers a tolerance
-    if (precision?.hasInteger === true && !limits.column.hasFractions && !column.isNamed) throw mismatchAt(locate)
+    const isInteger = precision?.hasInteger === true && !limits.column.hasFractions && !column.isNamed
     const difference = Math.abs(a - b)
+    if (isInteger && difference === 0) throw mismatchAt(locate)
     if (!(difference > 0)) return
     const scale = limits.scaleOf(a, b)
     if (difference / scale > column.noise && difference > limits.unit(a, b, precision))
       column.noise = difference / scale
-    const allowed = this.#limitOf(column, a, b, precision)
-    if (!(difference <= allowed)) return this.#reject(column, a, b, allowed, locate, precision)
-    // a residual is wrong by its whole size, which must not hide the other differences
-    const size =
-      difference /
-      Math.max(
-        scale,
-        difference,
-        ((closeness?.absolute ?? 0) * Number(column.residual !== undefined)) / DEFAULT_TOLERANCE
+    const allowed = isInteger ? 0 : this.#limitOf(column, a, b, precision)
+    if (!(difference <= allowed))
+      return this.#reject(
+        column,
+        [a, b],
+        allowed,
+        isInteger ? 0 : limitUnder(undefined, limits, a, b, precision),
+        locate,
+        precision
       )
+    // a residual is wrong by its whole size, which must not hide the other differences
+    const floor = column.residual === undefined ? 0 : (closeness?.absolute ?? 0) / DEFAULT_TOLERANCE
+    const size = difference / Math.max(scale, difference, floor)
     if (size <= this.#acceptedSize) return
     this.#acceptedSize = size
     this.#pair.accept({ ...locate(), size })
@@ -137,10 +141,17 @@ class Judge implements NumberSink {
     return limitUnder(this.#pair.rule.tolerance, limits, a, b, precision)
   }
 
-  #reject(column: JudgedColumn, a: number, b: number, allowed: number, locate: Locate, precision?: Precision): void {
+  /** @param usual the default limit */
+  #reject(
+    column: JudgedColumn,
+    [a, b]: Both<number>,
+    allowed: number,
+    usual: number,
+    locate: Locate,
+    precision?: Precision
+  ): void {
     const { limits, residual } = column
     const [difference, magnitude] = [Math.abs(a - b), Math.min(Math.abs(a), Math.abs(b))]
-    const usual = limitUnder(undefined, limits, a, b, precision)
     const unit = limits.unit(a, b, precision)
     column.hasFailed ||= !this.#pair.demandsIdentity || difference > usual
     const honest = Math.max(allowed, Math.min(usual, Math.max(unit, MAX_UNDERESTIMATE * allowed || Infinity)))
