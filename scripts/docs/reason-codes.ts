@@ -52,14 +52,15 @@ export const REASONS: Readonly<Record<ReasonCode, Explanation>> = {
     'Submit with `--trust open`, so that workers can build a reputation.'
   ],
   DISMISSED: ["The coordinator's operator dismissed the worker.", 'Undo it with `node dismiss PEER --remove`.'],
+  DISTRUSTED: ["The job's owner named the worker with `--distrust`.", 'It still gets the chunks of other jobs.'],
   BANNED: [
     'The worker got two strikes in 30 days. The ban may cover only one [app](verification.md#penalties) or member.',
     '`node describe` shows the strikes and when the ban ends. `node pardon` lifts it.'
   ],
   RESULTS_DIFFER: [
-    'The result differs from the accepted one in a way that the machine can explain. This is no strike, but the ' +
-      'worker may get no more chunks of the job.',
-    '`job describe` shows the [difference](comparing.md). `job update ID --tolerance X` allows it.'
+    'The result differs from the accepted one in a way that the machine can explain. This is no strike, but a ' +
+      'worker whose results mostly differ leaves that version of the app until its rules change.',
+    '`job describe` shows the [difference](comparing.md), and a rule that allows it once several hosts show it.'
   ],
   APP_FAILS_HERE: [
     'The app keeps failing on this worker and runs on others, so the worker no longer gets it.',

@@ -16,7 +16,7 @@ Each finding has a code and a severity: ok, note, warning or broken. Any broken 
   peers        CLOCK_DRIFT CLOCK_UNKNOWN VERSION_OLD PEERS_NEWER PEERS_OLDER
   worker       NO_COORDINATOR COORDINATOR_REFUSED NO_PLATFORM OWNER_STOPS OWNER_LIMITS OWNER_CONFIG
   auctions     NO_AUCTIONS AUCTIONS_LOST AUCTIONS_NOT_ENTERED
-  coordinator  NO_WORKERS`
+  coordinator  NO_WORKERS SHARED_ADDRESS`
 
 export function define(command: Command, run: Run): void {
   withOutput(command)

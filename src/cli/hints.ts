@@ -3,7 +3,7 @@ import { quoted } from '../util/shell-line.ts'
 const WORD = String.raw`(?:'[^'\n]*'|\\'|[^\s'";,()&])+`
 const SWITCH = '--(?:(?:no-)?allow-partial|partial|follow|detach|explain|remove)\\b'
 /** The other commands of `node` are for a worker. */
-const VERB = '(?:(?:job|wallet) [a-z-]+|node (?:list|describe|dismiss|pardon))'
+const VERB = '(?:(?:job|wallet) [a-z-]+|node (?:list|describe|dismiss|pardon|vouch))'
 const SUBJECT = String.raw`${VERB}(?: (?=j-|[A-Z\d])${WORD})?|user change ${WORD}`
 const REPLAY = `app test ${WORD}(?= --chunk)`
 /** A command that talks to the coordinator. It ends with its last option, as a sentence may go on after it. */

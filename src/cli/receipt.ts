@@ -19,7 +19,7 @@ import { exportWorkerReceipt } from '../node/receipt-export.ts'
 import { TERMINAL } from './terminal.ts'
 import type { JobRecipe } from '../coordinator/io/job-receipt.ts'
 import { REVISED_SETTINGS } from '../model/job.ts'
-import { changeText } from '../model/job-history.ts'
+import { changeText, settingText } from '../model/job-history.ts'
 
 const VERIFY_HELP = `
 The exit code is 4 if a check fails. --rerun checks the app and the sampled chunks against the receipt before running
@@ -153,9 +153,10 @@ function jobLines(
 function revisionLines({ revisions = [], config }: JobRecipe): string[] {
   return revisions.map((before, i) => {
     const after = revisions[i + 1] ?? config
-    const changes = REVISED_SETTINGS.filter(name => before[name] !== after[name]).map(name =>
-      changeText({ name, from: before[name]?.toString(), to: String(after[name]) })
-    )
+    const changes = REVISED_SETTINGS.flatMap(name => {
+      const [from, to] = [before[name], after[name]].map(value => (value === undefined ? value : settingText(value)))
+      return from === to ? [] : changeText({ name, from, to: to ?? 'not set' })
+    })
     return `  changed     ${formatTime(before.until)}: ${changes.join(', ')}`
   })
 }

@@ -54,7 +54,7 @@ import { onResultsChecked, startResultChecks } from './verification/pipeline/res
 import { askForReveal, askForReveals, onCommit, sendRevealRequests } from './verification/pipeline/reveal-requests.ts'
 import { retryOverdueReveals, onReveal, onRevealComing, onRevealLost } from './verification/pipeline/reveals.ts'
 import { expireEphemeralWorkers, noteReturnedLease, onPeerDisconnected } from './ephemeral.ts'
-import { onOffer, onWorkerUp, setOwnMachine } from './workers.ts'
+import { onOffer, onWorkerUp, setOwnMachine, setVouched } from './workers.ts'
 import { invalidatePoolFacts, startScan } from './scheduling/pool-scans.ts'
 import { CHECKPOINT_EXIT_CODE } from '../model/checkpoint.ts'
 import { reason } from '../model/reasons.ts'
@@ -67,6 +67,7 @@ import { jobTimeoutRemedy } from './remedies.ts'
 import { adoptResults } from './reuse/adopt.ts'
 import { assignGuests } from './verification/collusion/guest-classes.ts'
 import { pardon } from './verification/pardon.ts'
+import { withdrawDistrustedResults } from './verification/distrust.ts'
 
 /**
  * Handles one event deterministically: all inputs come from the turn, and all outputs go into it. Throws only to
@@ -191,6 +192,9 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       break
     case 'dismiss':
       dismiss(turn, event)
+      break
+    case 'vouch':
+      setVouched(turn, event.peer, event.isVouched)
       break
     case 'pardon':
       pardon(turn, event.peer)
@@ -397,6 +401,7 @@ export function finishCoordinatorTurn(turn: Turn): void {
       startResultChecks(turn, job)
       readDoubtedChunks(turn, job)
     }
+    withdrawDistrustedResults(turn, job)
     advanceJob(turn, job)
   }
   sendRevealRequests(turn)

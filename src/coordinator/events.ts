@@ -81,6 +81,7 @@ export type CoordinatorEvent =
   /** the owner marks or unmarks an own worker, or a machine redeemed a join code and reports its name */
   | { readonly kind: 'own-machine'; readonly peer: string; readonly isOwn: boolean; readonly name?: string }
   /** the operator stops or resumes scheduling on a worker; `immediately` recalls its leases */
+  | { readonly kind: 'vouch'; readonly peer: string; readonly isVouched: boolean }
   | { readonly kind: 'dismiss'; readonly peer: string; readonly isDismissed: boolean; readonly immediately?: boolean }
   | { readonly kind: 'pardon'; readonly peer: string }
   /** programs installed on this machine, for apps that need them */

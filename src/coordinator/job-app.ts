@@ -90,10 +90,7 @@ function appOf({ app, params, images }: JobSpec): EarlierApp {
 /** Job fields derived from the app. */
 export function appTerms(record: JobRecord): Pick<Job, 'needs' | 'appClass'> {
   const { app, images } = record.spec
-  return {
-    needs: requirements(record),
-    appClass: appClass(app, images?.[app.hash]?.config.sha256, record.spec.config.tolerance)
-  }
+  return { needs: requirements(record), appClass: appClass(app, images?.[app.hash]?.config.sha256, record.spec.config) }
 }
 
 function requirements(record: JobRecord): RequirementsView {

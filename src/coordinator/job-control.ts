@@ -7,7 +7,7 @@ import type { JobControl, SettingsUpdate } from './events.ts'
 import { continueIngest } from './ingest.ts'
 import { adoptApp, adoptSpec, specWithReplacementApp } from './job-app.ts'
 import { abortJob, setState } from './job-end.ts'
-import { applySettings, checkSettings } from './job-settings.ts'
+import { applySettings, checkSettings, isComparisonChange, reuseRemedy } from './job-settings.ts'
 import { type Chunk, chunksAt, type Job } from './job-state.ts'
 import { advanceJob, findJob, indexChunks, startJob } from './jobs.ts'
 import { requeue, resetChunk } from './scheduling/attempts.ts'
@@ -48,7 +48,7 @@ function requireUnfinished({ record }: Job): void {
   if (!jobEnded(state)) return
   throw new NightshiftError('NS_E_JOB_STATE', `job ${id} has ended already: ${state}`, {
     remedy: jobFinal(record)
-      ? 'submit a new job'
+      ? `submit a new job: ${reuseRemedy(id)}`
       : `"nightshift job retry ${id}" continues it, and takes the options of "job update"`
   })
 }
@@ -65,14 +65,15 @@ function togglePause(turn: Turn, job: Job): void {
 }
 
 /** Settings of which more can let a failed chunk succeed. */
-const ALLOWANCES: readonly string[] = ['taskTimeout', 'memoryMiB', 'retries', 'tolerance']
+const ALLOWANCES: readonly string[] = ['taskTimeout', 'memoryMiB', 'retries']
 
 function updateJob(turn: Turn, job: Job, update: SettingsUpdate): readonly SettingChange[] {
   requireUnfinished(job)
   checkSettings(turn, job, update)
   const changes = applySettings(turn, job, update)
   if (job.record.state !== 'RUNNING' && job.record.state !== 'STALLED') return changes
-  if (changes.some(({ name, from = -1, to }) => ALLOWANCES.includes(name) && Number(to) > Number(from))) {
+  const allowsMore = changes.some(({ name, from = -1, to }) => ALLOWANCES.includes(name) && Number(to) > Number(from))
+  if (allowsMore || isComparisonChange(changes)) {
     for (const chunk of chunksAt(job, new Set([...job.active, ...job.needsAttempt]))) forgetFailures(turn, job, chunk)
     for (const chunk of restartChunks(turn, job, ({ state }) => state === 'FAILED')) requeue(turn, job, chunk)
   }

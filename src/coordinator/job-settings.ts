@@ -1,7 +1,13 @@
 import { formatByc, MAX_UNITS, parseByc } from '../model/bytechip.ts'
 import { NightshiftError } from '../model/errors.ts'
-import { type JobSettings, type JobSpec, REVISED_SETTINGS, type Revision } from '../model/job.ts'
-import { CHANGEABLE_SETTINGS, type SettingChange } from '../model/job-history.ts'
+import {
+  type JobSettings,
+  type JobSpec,
+  MAX_DISTRUSTED_WORKERS,
+  REVISED_SETTINGS,
+  type Revision
+} from '../model/job.ts'
+import { CHANGEABLE_SETTINGS, type SettingChange, settingText } from '../model/job-history.ts'
 import { LIMITS } from '../model/limits.ts'
 import { jobEnded } from '../model/states.ts'
 import { committedFunds, returnExcessFunds } from './billing/funds.ts'
@@ -13,8 +19,9 @@ import { invalidatePoolFacts } from './scheduling/pool-scans.ts'
 import { appLimits, appMemoryMiB, taskHashOf } from './scheduling/task.ts'
 import type { Turn } from './turn.ts'
 import { pick } from '../util/pick.ts'
-import { checkTolerance } from '../model/block.ts'
-import { toleranceChanged } from './verification/comparison.ts'
+import { checkComparisonSettings, COMPARISON_SETTINGS } from '../model/job-comparison.ts'
+import { distrustWorkers } from './verification/distrust.ts'
+import { comparisonChanged } from './verification/comparison.ts'
 
 /** The values in force, including defaults. */
 export function jobSettingsOf({ spec, budget }: JobRecord): JobSettings {
@@ -22,16 +29,28 @@ export function jobSettingsOf({ spec, budget }: JobRecord): JobSettings {
   return { priority: 0, budget: formatByc(budget), ...pick(spec.config, CHANGEABLE_SETTINGS), memoryMiB }
 }
 
+/** Rules and distrusted workers are added to those that the job has. */
 export function specWithSettings(spec: JobSpec, settings: JobSettings): JobSpec {
-  return { ...spec, config: { ...spec.config, ...pick(settings, CHANGEABLE_SETTINGS) } }
+  const { compare, determinism, distrust } = settings
+  const { tolerance, ...others } = spec.config
+  // a tolerance of 0 would override the new rules
+  const kept = tolerance === 0 && (compare ?? determinism) !== undefined ? others : spec.config
+  const config = {
+    ...kept,
+    ...pick(settings, CHANGEABLE_SETTINGS),
+    ...(compare && { compare: { ...spec.config.compare, ...compare } }),
+    ...(distrust && { distrust: [...new Set([...(spec.config.distrust ?? []), ...distrust])] })
+  }
+  return { ...spec, config }
 }
 
 function changesOf(record: JobRecord, settings: JobSettings): readonly SettingChange[] {
   const current = jobSettingsOf(record)
+  const { config } = specWithSettings(record.spec, settings)
   return CHANGEABLE_SETTINGS.flatMap(name => {
-    const [from, to] = [current[name], settings[name]]
-    if (to === undefined || to === from) return []
-    return { name, ...(from === undefined ? {} : { from: String(from) }), to: String(to) }
+    if (settings[name] === undefined && config[name] === record.spec.config[name]) return []
+    const [from, to = 'not set'] = [current[name], config[name]].map(it => (it === undefined ? it : settingText(it)))
+    return to === from ? [] : { name, ...(from === undefined ? {} : { from }), to }
   })
 }
 
@@ -39,15 +58,31 @@ function isRevision(changes: readonly SettingChange[]): boolean {
   return changes.some(({ name }) => REVISED_SETTINGS.some(revised => revised === name))
 }
 
+export function isComparisonChange(changes: readonly SettingChange[]): boolean {
+  return changes.some(({ name }) => COMPARISON_SETTINGS.some(setting => setting === name))
+}
+
 const impossible = (message: string, remedy: string): NightshiftError =>
   new NightshiftError('NS_E_CONFIG', message, { remedy })
+
+export function reuseRemedy(id: string): string {
+  return `"nightshift job run --reuse ${id}" takes the same options, and runs only what they change`
+}
 
 /** @throws NS_E_CONFIG for a change that the job cannot follow, NS_E_JOB_STATE if it has changed meanwhile */
 export function checkSettings(turn: Turn, job: Job, { settings, task }: SettingsUpdate): void {
   const { record } = job
   const { id, spec, state } = record
   const { budget, memoryMiB = Infinity, jobTimeout = 0, allowPartial } = settings
-  checkTolerance(spec.app.manifest, settings.tolerance)
+  const { config } = specWithSettings(spec, settings)
+  checkComparisonSettings({ app: spec.app, config: settings })
+  if ((config.distrust?.length ?? 0) > MAX_DISTRUSTED_WORKERS)
+    throw impossible(
+      `a job can distrust at most ${MAX_DISTRUSTED_WORKERS} workers`,
+      'run it again with --trust verified or --trust private'
+    )
+  if (settings.distrust !== undefined && (state === 'SETTLING' || state === 'ASSEMBLING' || state === 'DELIVERING'))
+    throw impossible(`job ${id} is already delivering its result`, `when it has ended, ${reuseRemedy(id)}`)
   const committed = committedFunds(turn.state, job)
   if (budget !== undefined && parseByc(budget) < committed)
     throw impossible(
@@ -92,7 +127,8 @@ export function applySettings(turn: Turn, job: Job, { settings, task }: Settings
   record.maxPrice = maxPriceOf(spec, record.budget)
   returnExcessFunds(turn, job)
   if (changes.some(({ name }) => name === 'memoryMiB' || name === 'maxPrice')) discardBids(job)
-  if (changes.some(({ name }) => name === 'tolerance')) toleranceChanged(turn, job)
+  if (isComparisonChange(changes)) comparisonChanged(turn, job)
+  if (settings.distrust !== undefined) distrustWorkers(turn, job, settings.distrust)
   job.nextRoundAt = 0
   invalidatePoolFacts(turn.state, job)
   turn.saveJob(job)

@@ -18,7 +18,7 @@ import { type Attempt, isPaid } from './attempt.ts'
 import type { Award, Awards } from './awards.ts'
 import type { RunningHolds } from './running-holds.ts'
 import type { CoverageKind } from '../model/coverage.ts'
-import type { Dispute } from '../model/comparison.ts'
+import type { AcceptedDifference, CompareRule, Difference, Dispute } from '../model/comparison.ts'
 import type { Samples } from '../verification/sample-bound.ts'
 
 export interface Chunk {
@@ -272,6 +272,14 @@ export interface JobRecord {
   ignoresMetadata?: true
   /** the latest results that differed */
   differences?: readonly Dispute[]
+  /** the differences since the rules last changed, from which advice.ts proposes a rule */
+  differenceKinds?: readonly DifferenceKind[]
+  largestAccepted?: AcceptedDifference
+  unverifiedParts?: readonly string[]
+  /** notices about the latest workers that it struck */
+  struck?: readonly { readonly worker: string; readonly text: string }[]
+  /** workers that were dismissed when their results were reused */
+  reusedFromDismissed?: readonly string[]
   /** notices about the latest workers that it excluded; see verification/restrictions.ts */
   excluded?: readonly { readonly worker: string; readonly terms: string; readonly text: string }[]
   coverage?: Record<CoverageKind, number>
@@ -294,6 +302,25 @@ export interface JobRecord {
   /** the job has ended and its receipt is pending */
   receiptDue?: boolean
   receipt?: BlobRef
+}
+
+/** One way in which results differ, such as one column of the files with one extension. */
+export interface DifferenceKind {
+  readonly glob: string
+  readonly name: string
+  /** largest first */
+  readonly sightings: readonly Sighting[]
+  /** two runs of the coordinator have differed like this */
+  readonly isRepeat?: true
+  readonly missing?: Difference['missing']
+}
+
+export interface Sighting {
+  /** the untrusted hosts of which each alone could have caused it */
+  readonly suspects: readonly string[]
+  readonly size: number
+  /** what would accept it, if anything */
+  readonly rule?: CompareRule
 }
 
 /** How a worker's runs ended in one job. */
@@ -448,7 +475,7 @@ export interface LiveState {
   }
   /** a reference run was repeated at a later time */
   hasDelayedRepeat?: true
-  /** chunks whose running comparison began under an earlier tolerance */
+  /** chunks whose running comparison began under earlier rules */
   readonly staleChecks: Set<number>
   /** chunks awaiting the result checker, with the earliest time to run it */
   readonly resultChecksDue: Map<number, number>

@@ -31,6 +31,7 @@ import {
   LONG_LISTS,
   MACHINES,
   DISMISSED,
+  VOUCHED,
   EPHEMERAL_WORKERS,
   OWN_MACHINES,
   OWN_WORK,
@@ -97,6 +98,7 @@ async function loadRecords(store: Store, state: CoordinatorState, now: number): 
   for await (const [peer] of OWN_MACHINES.entries(store)) state.ownMachines.add(peer)
   for await (const [peer, record] of EPHEMERAL_WORKERS.entries(store)) state.ephemeral.set(peer, record)
   for await (const [peer] of DISMISSED.entries(store)) state.dismissed.add(peer)
+  for await (const [peer] of VOUCHED.entries(store)) state.vouched.add(peer)
   for await (const [worker, user] of CONTRIBUTORS.entries(store)) state.contributors.set(worker, user)
   for await (const [user, spending] of SPENDING.entries(store)) state.spending.set(user, spending)
   const machines: (readonly [string, KnownMachine])[] = []
@@ -151,6 +153,7 @@ export function freshState(
     ownMachines: new Set(config.own),
     ephemeral: new Map(),
     dismissed: new Set(),
+    vouched: new Set(),
     machines: new Map(),
     reputations: new Map(),
     incidents: [],

@@ -43,7 +43,7 @@ import { MAX_REPLICAS } from '../verification/worker-reputation.ts'
 import { priceRemedy } from './billing/prices.ts'
 import { resubmission } from './remedies.ts'
 import { canCheckResults, hasOwnChecker } from './verification/pipeline/checker-verdicts.ts'
-import { differenceAdvice } from './verification/pipeline/differences.ts'
+import { differenceAdvice } from './verification/pipeline/advice.ts'
 
 /** A running job that makes no progress for this long is stalled. */
 const GRACE_MS = 1500

@@ -177,6 +177,8 @@ export interface CoordinatorState {
   readonly ephemeral: Map<string, { readonly token?: string }>
   /** workers on which the operator has stopped scheduling */
   readonly dismissed: Set<string>
+  /** workers that the operator knows to be independent of others at their address */
+  readonly vouched: Set<string>
   /** machines that have made an offer, least recently seen first */
   readonly machines: Map<string, KnownMachine>
   readonly reputations: Map<string, WorkerReputation>

@@ -141,6 +141,8 @@ export const REPUTATIONS = stored('reputation').collection<WorkerReputation>()
 export const OWN_MACHINES = stored('own').collection<{ readonly since: number }>()
 /** by peer */
 export const EPHEMERAL_WORKERS = stored('ephemeral').collection<{ readonly token?: string }>()
+/** workers that count as hosts of their own, by peer */
+export const VOUCHED = stored('vouched').collection<{ readonly since: number }>()
 /** dismissed workers, by peer */
 export const DISMISSED = stored('dismissed').collection<{ readonly since: number }>()
 /** the user who may spend a worker's earnings, by worker */

@@ -6,7 +6,7 @@ import type { Offer } from '../protocol/control.ts'
 import { InFlight } from './in-flight.ts'
 import { isOwnOrAllowlisted } from './verification/trust.ts'
 import type { CoordinatorState, KnownMachine, WorkerView } from './state.ts'
-import { MACHINES, OWN_MACHINES } from './tables.ts'
+import { MACHINES, OWN_MACHINES, VOUCHED } from './tables.ts'
 import type { Turn } from './turn.ts'
 import { invalidatePoolFacts } from './scheduling/pool-scans.ts'
 import { tellRestrictions } from './verification/restrictions.ts'
@@ -54,9 +54,10 @@ export function onWorkerUp({ state, now }: Turn, peer: string, network?: string)
   setHost(state, worker)
 }
 
-/** Allowlisted workers may share an address, so each counts as its own host. */
+/** Allowlisted and vouched workers may share an address, so each counts as its own host. */
 function setHost(state: CoordinatorState, worker: WorkerView): void {
-  if (worker.sourceNetwork === undefined || isOwnOrAllowlisted(state, worker.peer)) delete worker.network
+  const isIndependent = isOwnOrAllowlisted(state, worker.peer) || state.vouched.has(worker.peer)
+  if (worker.sourceNetwork === undefined || isIndependent) delete worker.network
   else worker.network = worker.sourceNetwork
   invalidatePoolFacts(state)
 }
@@ -90,6 +91,17 @@ export function setOwnMachine(turn: Turn, peer: string, isOwn: boolean, name?: s
   const worker = state.workers.get(peer)
   if (worker !== undefined) setHost(state, worker)
   turn.write(isOwn ? OWN_MACHINES.put(peer, { since: now }) : OWN_MACHINES.delete(peer))
+  endAwards(state, peer)
+}
+
+/** Lets a worker check others at its address. It stays untrusted. */
+export function setVouched(turn: Turn, peer: string, isVouched: boolean): void {
+  const { state, now } = turn
+  if (isVouched) state.vouched.add(peer)
+  else state.vouched.delete(peer)
+  turn.write(isVouched ? VOUCHED.put(peer, { since: now }) : VOUCHED.delete(peer))
+  const worker = state.workers.get(peer)
+  if (worker !== undefined) setHost(state, worker)
   endAwards(state, peer)
 }
 

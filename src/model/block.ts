@@ -95,6 +95,8 @@ export const ManifestSchema = Type.Object(
     determinism: Choice(['bitwise', 'class', 'fuzzy', 'self-checked', 'none'], { default: 'bitwise' }),
     /** if true, the app gets no chunk number or count; earlier releases accepted any value */
     ignores_position: Type.Optional(Type.Unknown()),
+    /** true in the app that `map` generates; see command-results.ts */
+    runs_commands: Type.Optional(Type.Unknown()),
     /** file of a `fuzzy` app that compares two results of a chunk */
     comparator: Type.Optional(Type.String({ minLength: 1, maxLength: 255 })),
     /** rules for the built-in comparator; other apps may use the name freely, so `checkCompareRules` validates it */
@@ -153,23 +155,13 @@ export function permissionsRequestedBy({ manifest }: Pick<Block, 'manifest'>): r
 export const CHECKER_EXIT = { yes: 0, no: 10 } as const
 
 /**
- * The answer of a result checker; `failed` when it gave none or contradicted itself. The built-in comparator has two
- * weaker kinds of no: see `Severity`.
+ * The answer of a result checker; `failed` when it gave none or contradicted itself. The built-in comparator has
+ * weaker kinds of no: see `SEVERITIES`. With `stderr`, commands of `map` differ only in their standard error.
  */
-export type Verdict = 'yes' | 'no' | 'failed' | 'near' | 'uncertain'
+export type Verdict = 'yes' | 'no' | 'failed' | 'near' | 'uncertain' | 'stderr'
 
 export function usesBuiltinComparator({ determinism, comparator }: Manifest): boolean {
   return determinism === 'fuzzy' && comparator === undefined
-}
-
-/** @throws NS_E_CONFIG if a job sets a tolerance for an app whose results the built-in comparator does not judge */
-export function checkTolerance(manifest: Manifest, tolerance: number | undefined): void {
-  const script = resultCheckerOf(manifest)
-  if (tolerance === undefined || (script === undefined && manifest.determinism !== 'none')) return
-  const why = script === undefined ? 'declares that they cannot be compared' : `checks them with its own ${script}`
-  throw new NightshiftError('NS_E_CONFIG', `a tolerance does not apply to results of ${manifest.name}, which ${why}`, {
-    remedy: 'leave out --tolerance, or set "determinism": "fuzzy" without a comparator in its manifest.json'
-  })
 }
 
 /** The app's own result checker: its comparator or checker, or undefined. */

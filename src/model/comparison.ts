@@ -141,19 +141,4 @@ export function relativeSize({ tolerance, psnr }: Pick<Difference, 'tolerance' |
   return tolerance ?? (psnr === undefined ? Infinity : 10 ** (-psnr / 20))
 }
 
-/** Other chunks will differ by more than the few that were seen. */
-const MARGIN = 2
-/** A larger tolerance would verify nothing. */
-const MAX_PROPOSED_TOLERANCE = 0.5
-
-/** A round tolerance that accepts this difference, if there is a meaningful one. */
-export function proposedTolerance(difference: Difference | undefined): number | undefined {
-  if (difference === undefined) return 0
-  const needed = MARGIN * relativeSize(difference)
-  if (needed <= DEFAULT_TOLERANCE) return DEFAULT_TOLERANCE
-  if (needed > MAX_PROPOSED_TOLERANCE) return undefined
-  const exponent = Math.floor(Math.log10(needed))
-  return [1, 2, 5, 10].map(digits => Number(`${digits}e${exponent}`)).find(round => round >= needed)
-}
-
 export const INSTALL_COMMANDS = { ffmpeg: 'apt install ffmpeg', tables: 'nightshift engine install tables' } as const

@@ -1,3 +1,6 @@
+import type { AcceptedDifference } from './comparison.ts'
+import { describeAccepted } from './difference-text.ts'
+
 /** How many of a job's accepted chunks were checked, and where the others came from. */
 export interface Coverage {
   /** several runs agreed, or the app's checker accepted the result */
@@ -27,4 +30,23 @@ export function describeCoverage({ compared, trusted, proven, unverified, maxWro
     )
   if (earlier > 0) parts.push(`${earlier} accepted earlier`)
   return parts.join('; ')
+}
+
+interface Checks {
+  readonly coverage?: Coverage
+  readonly largestAccepted?: AcceptedDifference
+  readonly unverifiedParts?: readonly string[]
+}
+
+/** What a job checked and what it let pass, as labelled lines. */
+export function checkRows(
+  { coverage, largestAccepted, unverifiedParts }: Checks,
+  done: number
+): readonly (readonly [label: string, text: string])[] {
+  const rows = [
+    ['checked', coverage && describeCoverage(coverage, done)],
+    ['tolerated', largestAccepted && `the largest difference was in ${describeAccepted(largestAccepted)}`],
+    ['unverified', unverifiedParts?.join('; ')]
+  ] as const
+  return rows.flatMap(([label, text]) => (text === undefined ? [] : [[label, text] as const]))
 }

@@ -36,8 +36,15 @@ export const CHANGEABLE_SETTINGS = [
   'priority',
   'memoryMiB',
   'allowPartial',
-  'tolerance'
+  'tolerance',
+  'compare',
+  'determinism',
+  'distrust'
 ] as const
+
+export function settingText(value: string | number | boolean | object): string {
+  return typeof value === 'object' ? JSON.stringify(value) : String(value)
+}
 
 export function changeText({ name, from = 'not set', to }: SettingChange): string {
   return `${name} ${from} → ${to}`

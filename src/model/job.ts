@@ -11,7 +11,11 @@ import type { LostTime } from './lost-time.ts'
 import type { CHANGEABLE_SETTINGS, HistoryEntry } from './job-history.ts'
 import type { ReuseView } from './reuse.ts'
 import type { Coverage } from './coverage.ts'
-import { type Dispute, Tolerance } from './comparison.ts'
+import { type AcceptedDifference, CompareRulesSchema, type Dispute, Tolerance } from './comparison.ts'
+
+/** The kinds of determinism that need no script of the app, so that a job can choose among them. */
+export const JOB_DETERMINISMS = ['bitwise', 'class', 'fuzzy'] as const
+export const MAX_DISTRUSTED_WORKERS = 64
 
 /** A job's limits and options. Times are in seconds, amounts are decimal ByteChip strings. */
 const JobConfigSchema = Type.Object(
@@ -29,6 +33,14 @@ const JobConfigSchema = Type.Object(
     confidence: Type.Number({ minimum: 50, maximum: 99.999, default: 99 }),
     /** selects the built-in comparator, and overrides the tolerances in the app's manifest */
     tolerance: Type.Optional(Tolerance),
+    /** rules that are added to those of the app's manifest; they select `fuzzy` unless `determinism` is set */
+    compare: Type.Optional(CompareRulesSchema),
+    /** overrides that of the app's manifest */
+    determinism: Type.Optional(Choice(JOB_DETERMINISMS)),
+    /** workers that get no chunks, and whose results are computed again; names and short ids become peer ids */
+    distrust: Type.Optional(
+      Type.Array(Type.String({ minLength: 1, maxLength: 128 }), { maxItems: MAX_DISTRUSTED_WORKERS })
+    ),
     /** who may get chunks: anyone; established or allowlisted workers; allowlisted workers; this coordinator only */
     trust: Choice(TRUST_LEVELS, { default: 'open' }),
     /** blocks on a stock python image may run in python-wasm */
@@ -58,7 +70,14 @@ type JobConfig = Static<typeof JobConfigSchema>
 export type JobSettings = Partial<Pick<JobConfig, (typeof CHANGEABLE_SETTINGS)[number]>>
 
 /** The changeable settings that decide which results a job has. Its receipt lists their earlier values. */
-export const REVISED_SETTINGS = ['taskTimeout', 'memoryMiB', 'allowPartial', 'tolerance'] as const
+export const REVISED_SETTINGS = [
+  'taskTimeout',
+  'memoryMiB',
+  'allowPartial',
+  'tolerance',
+  'compare',
+  'determinism'
+] as const
 
 /** Settings that a job had until a user changed them. */
 export interface Revision extends Pick<JobConfig, (typeof REVISED_SETTINGS)[number]> {
@@ -151,6 +170,8 @@ export interface JobSpec {
   /** the job whose results it takes over, with the seed of that job's chunks */
   readonly reuse?: { readonly job: string; readonly seed: string }
   readonly config: JobConfig
+  /** two reference runs of a `map` differed only in standard error, so that stream is not compared */
+  readonly ignoresStderr?: true
   /** images of the blocks that run in containers, by block hash; pinned when the job was accepted */
   readonly images?: Readonly<Record<string, Image>>
   /** replaced apps whose chunks were kept, oldest first; chunks refer to them by index */
@@ -192,6 +213,10 @@ interface VerificationView {
   /** the latest results that differed, where they were compared by content */
   readonly differences?: readonly Dispute[]
   readonly tolerance?: number
+  /** the largest difference between two results that counted as equal */
+  readonly largestAccepted?: AcceptedDifference
+  /** examples of the parts of files that differed, and that the comparator leaves out */
+  readonly unverifiedParts?: readonly string[]
   /** long-run mean percentage of correct results, and no bound for this job; 0 for a non-deterministic app */
   readonly achieved?: number
   /** executions per accepted result so far */

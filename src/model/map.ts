@@ -2,12 +2,15 @@ import { type Static, Type } from '@sinclair/typebox'
 import { BYC_PATTERN } from './bytechip.ts'
 import { Choice, closed } from './files.ts'
 import { LIMITS } from './limits.ts'
-import { Tolerance } from './comparison.ts'
+import { CompareRulesSchema, Tolerance } from './comparison.ts'
+import { JOB_DETERMINISMS } from './job.ts'
 
 const Texts = (description: string) => Type.Optional(Type.Array(Type.String(), { description }))
 const Flag = (description: string) => Type.Optional(Type.Boolean({ description }))
 const Positive = Type.Optional(Type.Number({ exclusiveMinimum: 0 }))
 const Values = Type.Array(Type.Union([Type.String(), Type.Number()]))
+
+export const MAP_DETERMINISMS = [...JOB_DETERMINISMS, 'none'] as const
 
 /** Parameters of `nightshift.map()` and `POST /v1/computing/map`. Several input kinds form a Cartesian product. */
 export const MapParametersSchema = Type.Object(
@@ -37,9 +40,17 @@ export const MapParametersSchema = Type.Object(
     memoryGiB: Positive,
     priority: Type.Optional(Type.Integer({ minimum: -100, maximum: 100 })),
     tolerance: Type.Optional(Tolerance),
+    compare: Type.Optional(CompareRulesSchema),
+    determinism: Type.Optional(Choice(MAP_DETERMINISMS)),
+    replicas: Type.Optional(Type.Integer({ minimum: 1, maximum: 7 })),
+    distrust: Texts('workers whose results are not wanted'),
     budget: Type.Optional(Type.String({ pattern: BYC_PATTERN.source, description: 'maximum total cost in BYC' })),
     encoding: Type.Optional(Choice(['utf8', 'base64']))
   },
   closed
 )
 export type MapParameters = Static<typeof MapParametersSchema>
+
+/** How results of untrusted workers are checked. */
+export const VERIFICATION_OPTIONS = ['tolerance', 'compare', 'determinism', 'replicas', 'distrust'] as const
+export type VerificationOptions = Readonly<Pick<MapParameters, (typeof VERIFICATION_OPTIONS)[number]>>

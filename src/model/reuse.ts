@@ -11,7 +11,8 @@ export const REUSE_OBSTACLES = {
   NO_RESULT: 'the earlier job has no accepted result',
   NOT_KEPT: 'the result is no longer stored',
   LESS_VERIFIED: 'the result was not verified as strictly as this job asks',
-  HOST_CAUGHT: 'the result rests on a host that has failed a check'
+  HOST_CAUGHT: 'the result rests on a host that has failed a check',
+  DISTRUSTED: 'the result rests on a worker that this job distrusts'
 } as const
 export type ReuseObstacle = keyof typeof REUSE_OBSTACLES
 

@@ -35,6 +35,7 @@ import type { Uploads } from './uploads.ts'
 import { pick } from '../util/pick.ts'
 import { CHANGEABLE_SETTINGS } from '../model/job-history.ts'
 import { reusedJobId, withReusedJob } from './reuse.ts'
+import { COMPARISON_SETTINGS } from '../model/job-comparison.ts'
 
 interface OrderContext {
   readonly store: Store
@@ -331,7 +332,10 @@ export class Orders {
   /** The API shows a job's `config` from its order. */
   async #noteSettings(user: User, id: string, settings: JobSettings): Promise<OrderedJob> {
     const { order } = this.#list.get(user, id)
-    return await this.#markStarted({ ...order, config: { ...order.config, ...pick(settings, CHANGEABLE_SETTINGS) } })
+    const { config: inForce } = this.#context.jobs.submitted(order.id).spec
+    const { tolerance: _, ...before } = order.config
+    const changed = { ...pick(settings, CHANGEABLE_SETTINGS), ...pick(inForce, [...COMPARISON_SETTINGS, 'distrust']) }
+    return await this.#markStarted({ ...order, config: { ...before, ...changed } })
   }
 
   async setPaused(user: User, id: string, isPaused: boolean): Promise<OrderedJob> {

@@ -7,6 +7,8 @@ import { jobFinal } from '../model/states.ts'
 import type { JobList } from './job-list.ts'
 import type { User } from './records.ts'
 import type { OrderChange, Params } from './stored-order.ts'
+import { specWithSettings } from '../coordinator/job-settings.ts'
+import { pick } from '../util/pick.ts'
 
 /**
  * Returns the id of the job that a new one is to reuse.
@@ -44,8 +46,10 @@ export function withReusedJob(jobs: JobAccess, list: JobList, user: User, wanted
     if (hasInput && kind === 'partitioner' && blocks[kind] === 'code') delete inherited['tree']
     return { ...inherited, ...wanted.params?.[kind] }
   }
+  const { config } = specWithSettings(spec, wanted.config ?? {})
+  const added = pick(config, ['compare', 'distrust'])
   // a number of replicas would override the confidence that is asked for now
-  const { replicas: _, ...adaptive } = spec.config
+  const { replicas: _, ...adaptive } = config
   return {
     name: spec.name,
     description: spec.description,
@@ -53,7 +57,7 @@ export function withReusedJob(jobs: JobAccess, list: JobList, user: User, wanted
     ...wanted,
     ...(hasInput ? {} : inputOf(jobs, id, spec)),
     params: { partitioner: paramsOf('partitioner'), app: paramsOf('app'), assembler: paramsOf('assembler') },
-    config: { ...(wanted.config?.['confidence'] === undefined ? spec.config : adaptive), ...wanted.config }
+    config: { ...(wanted.config?.['confidence'] === undefined ? config : adaptive), ...wanted.config, ...added }
   }
 }
 

@@ -4,6 +4,7 @@ import { type Block, resultCheckerOf, usesBuiltinComparator } from '../model/blo
 import { comparePaths } from '../model/paths.ts'
 import type { Reason } from '../model/reasons.ts'
 import { ALL_JOBS } from '../model/restriction.ts'
+import type { ComparedSpec } from '../model/job-comparison.ts'
 
 /**
  * A coordinator's record of one worker, keyed by peer ID. Not by operator name, which anyone could claim to get that
@@ -366,12 +367,12 @@ export function auditRate(passes: number, policy: Policy): number {
  * The key under which workers earn reputation for an app. It is content-based, or a submitter could build reputation
  * for a hard app with an easy one of the same name.
  * @param imageDigest of the container image, if any
- * @param tolerance the job's own
+ * @param config the job's own comparison settings
  */
 export function appClass(
   { manifest, files }: Pick<Block, 'manifest' | 'files'>,
   imageDigest?: string,
-  tolerance = 0
+  { tolerance = 0, compare, determinism }: ComparedSpec['config'] = {}
 ): string {
   const content = [...files]
     .sort((a, b) => comparePaths(a.path, b.path))
@@ -380,7 +381,8 @@ export function appClass(
   const checker = resultCheckerOf(manifest)
   const checking = checker === undefined ? [] : [manifest.determinism, checker]
   const rules = usesBuiltinComparator(manifest) ? [manifest.compare ?? {}] : []
-  const comparing = tolerance === 0 ? rules : [...rules, tolerance]
+  const own = [tolerance === 0 ? undefined : tolerance, compare, determinism].filter(it => it !== undefined)
+  const comparing = [...rules, ...own]
   const hash = createHash('sha256')
     .update('nightshift/app-class/1\0')
     .update(

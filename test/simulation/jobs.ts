@@ -27,8 +27,17 @@ const app: Block = {
   hash: 'b'.repeat(64)
 }
 
+const IMAGE = {
+  reference: 'localhost/sim:1',
+  architecture: 'amd64',
+  config: { sha256: 'c'.repeat(64), size: 1 },
+  layers: []
+}
+
 /** What every task of a simulated job runs. */
 export const RAN = provenanceHashesOf({ files: app.files, params: '{}' })
+
+export const RAN_IN_CONTAINER = { ...RAN, imageDigest: IMAGE.config.sha256 }
 
 /** Reference to the task specification that workers would fetch. */
 export function taskRef({ spec }: JobRecord, chunks: number): BlobRef {
@@ -60,6 +69,7 @@ export function simulatedJob(
       assembler: { builtin: 'passthrough' },
       params: { partitioner: {}, app: {}, assembler: {} },
       source: [],
+      ...(manifest.platform === 'docker' ? { images: { [app.hash]: IMAGE } } : {}),
       config: {
         taskTimeout: 60,
         jobTimeout: 0,
@@ -143,7 +153,7 @@ export function reusableResults(
 
 /** Marks all workers as proven for the job's app. */
 export function proveAll(net: SimulatedNetwork, { spec } = simulatedJob('')): void {
-  const apps = { [appClass(spec.app)]: { passes: 200, at: net.now } }
+  const apps = { [appClass(spec.app, spec.images?.[spec.app.hash]?.config.sha256)]: { passes: 200, at: net.now } }
   for (const name of net.workers.keys()) net.coordinator.reputations.set(name, { ...newWorkerReputation(name), apps })
 }
 

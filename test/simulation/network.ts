@@ -27,7 +27,7 @@ import { finishWorkerTurn, handleWorkerEvent } from '../../src/worker/worker.ts'
 import { namedSigner } from '../support/signer.ts'
 import { SimulatedEventQueue } from './agenda.ts'
 import { checkBooks } from './channels.ts'
-import { inputsOf, paidRead, taskRef } from './jobs.ts'
+import { inputsOf, paidRead, RAN_IN_CONTAINER, taskRef } from './jobs.ts'
 import { SeededRandom } from './random.ts'
 import { failure, fileOf, Slots, success, taskMsOf, type WorkerBehaviour } from './simulated-worker.ts'
 import { judgeResults, type ResultKind } from './verdicts.ts'
@@ -113,7 +113,8 @@ export class SimulatedNetwork {
       leaseTtlMs: 10_000,
       keepJobsMs: options.keepJobsMs ?? 0,
       platforms: options.platforms ?? ['wasm'],
-      numericClass: options.numericClass ?? ''
+      numericClass: options.numericClass ?? '',
+      containers: { egress: false, pinsCpus: true, runtimes: [] }
     }
     this.coordinator = freshState(
       { signer: namedSigner(COORDINATOR), bootId: Buffer.from(this.random.bytes(16)).toString('hex') },
@@ -156,7 +157,7 @@ export class SimulatedNetwork {
           creditLimit: BASE_CREDIT,
           numericClass: behaviour.numericClass ?? ''
         },
-        { platforms: ['wasm'], runtimes: [], egress: false }
+        { platforms: [behaviour.platform ?? 'wasm'], runtimes: [], egress: false, pinsCpus: true }
       ),
       behaviour
     )
@@ -409,7 +410,8 @@ export class SimulatedNetwork {
       resultHash({ exitCode: 0, files }),
       behaviour.garbles === true ? 'unreadable' : !lie ? 'right' : behaviour.missesNarrowly === true ? 'near' : 'wrong'
     )
-    return success(files, behaviour.claimsMs ?? taskMsOf(behaviour, jobId), this.random.bytes(32))
+    const result = success(files, behaviour.claimsMs ?? taskMsOf(behaviour, jobId), this.random.bytes(32))
+    return behaviour.platform === 'docker' && result.ok ? { ...result, ran: RAN_IN_CONTAINER } : result
   }
 
   /** Delivers after a random delay, in order per direction, as one TCP stream does. */

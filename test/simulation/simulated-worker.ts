@@ -53,6 +53,8 @@ export interface WorkerBehaviour {
   readonly sendsMs?: number
   /** Workers with different values here produce correct results that differ bitwise. */
   readonly bits?: string
+  /** the only one that it offers; default wasm, whose results are alike on all machines */
+  readonly platform?: 'docker'
   /** the numeric class it advertises */
   readonly numericClass?: string
   /** Produces results that a result checker cannot read. */

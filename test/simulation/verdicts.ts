@@ -1,8 +1,9 @@
 import type { ResultsChecked } from '../../src/coordinator/events.ts'
 import type { Job } from '../../src/coordinator/job-state.ts'
-import { comparesByClass, comparesContent } from '../../src/coordinator/verification/comparability.ts'
+import { comparesByClass } from '../../src/coordinator/verification/comparability.ts'
 import { resultCheckerOf } from '../../src/model/block.ts'
 import { DEFAULT_TOLERANCE, type DifferenceSeverity } from '../../src/model/comparison.ts'
+import { compareSettingsOf } from '../../src/model/job-comparison.ts'
 
 /** A `near` result is wrong, but only just outside what the job accepts. */
 export type ResultKind = 'right' | 'near' | 'wrong' | 'unreadable'
@@ -14,18 +15,24 @@ type Judgement = Required<Pick<ResultsChecked, 'verdict'>> & Pick<ResultsChecked
 
 /** The answer of the app's checker or of the built-in comparator. Wrong results never match. */
 export function judgeResults(job: Job, kinds: readonly ResultKind[]): Judgement {
-  const { app, config } = job.record.spec
+  const { spec } = job.record
   const areRight = kinds.every(kind => kind === 'right')
-  if (resultCheckerOf(app.manifest) !== undefined)
+  if (resultCheckerOf(spec.app.manifest) !== undefined)
     return { verdict: kinds.includes('unreadable') ? 'failed' : areRight ? 'yes' : 'no' }
   // as in generated text, where one flipped token changes the rest
   if (kinds.includes('wrong') || kinds.includes('unreadable') || comparesByClass(job)) return differing('different', 1)
-  const tolerance = comparesContent(job) ? (config.tolerance ?? DEFAULT_TOLERANCE) : 0
+  const tolerance = compareSettingsOf(spec).tolerance ?? DEFAULT_TOLERANCE
   if (!areRight) return differing('near', Math.max(HONEST_NOISE, 1.5 * tolerance))
-  return tolerance < HONEST_NOISE ? differing('near', HONEST_NOISE) : { verdict: 'yes', comparison: { largest: [] } }
+  if (tolerance < HONEST_NOISE) return differing('near', HONEST_NOISE)
+  return { verdict: 'yes', comparison: { largest: [], accepted: { ...placeOf(HONEST_NOISE), size: HONEST_NOISE } } }
+}
+
+function placeOf(size: number) {
+  return { file: 'out.bin', place: 'line 1', expected: '1', actual: String(1 + size) }
 }
 
 function differing(severity: DifferenceSeverity, tolerance: number): Judgement {
-  const first = { severity, tolerance, file: 'out.bin', place: 'line 1', expected: '1', actual: String(1 + tolerance) }
+  const noise = tolerance <= DEFAULT_TOLERANCE ? [] : [{ relative: tolerance }]
+  const first = { severity, tolerance, noise, ...placeOf(tolerance) }
   return { verdict: severity === 'different' ? 'no' : severity, comparison: { first, largest: [first] } }
 }

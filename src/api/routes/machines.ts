@@ -42,7 +42,10 @@ export function machineRoutes(server: Routes, { coordinator, joinCodes, takeSnap
     })
   })
   server.get('/peers', about('Advertised peers'), async () => ({ peers: coordinator.introductions() }))
-  server.get('/machines', about('Workers'), async () => ({ machines: coordinator.workers() }))
+  server.get('/machines', about('Workers'), async () => ({
+    machines: coordinator.workers(),
+    sharedAddress: coordinator.sharedAddress()
+  }))
   server.get('/machines/:id', aboutOne('One worker, with its incidents'), async ({ params, user }) => {
     const found = coordinator.worker(params.id)
     if (found === undefined || user.role === 'admin') return found
@@ -71,6 +74,16 @@ export function machineRoutes(server: Routes, { coordinator, joinCodes, takeSnap
     '/machines/:id/dismissed',
     { config: { isForAdmins: true }, ...aboutOne('Reinstate a dismissed worker') },
     async ({ params }) => await coordinator.dismiss(params.id, false)
+  )
+  server.put(
+    '/machines/:id/vouched',
+    { config: { isForAdmins: true }, ...aboutOne('Count a worker as a host of its own, whatever its address') },
+    async ({ params }) => await coordinator.setVouched(params.id, true)
+  )
+  server.delete(
+    '/machines/:id/vouched',
+    { config: { isForAdmins: true }, ...aboutOne('Count a worker by its address again') },
+    async ({ params }) => await coordinator.setVouched(params.id, false)
   )
   server.post(
     '/machines/:id/pardon',

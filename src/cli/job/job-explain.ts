@@ -22,6 +22,7 @@ import { approveForCluster } from '../../sdk/approval/unsandboxed.ts'
 import { reuseLines } from '../../model/reuse.ts'
 import type { MachineView } from '../../coordinator/reports/views.ts'
 import type { Nightshift } from '../../sdk/client/nightshift.ts'
+import { sharedAddressRemedy, sharedAddressText } from '../../model/shared-address.ts'
 
 interface PlanCommand extends JobOptions, CommandOptions {
   readonly chunks?: number
@@ -59,6 +60,8 @@ function planLines(plan: JobPlan, uploadMs: number): string[] {
     `  a chunk     ${chunkTime(plan.chunk)}`,
     `  workers     ${workers.matching} of ${workers.connected} connected match, ${workers.slots} chunks at a time`
   ]
+  if (plan.sharedAddress !== undefined)
+    lines.push(`  hosts       ${sharedAddressText(plan.sharedAddress)}; ${sharedAddressRemedy(plan.sharedAddress)}`)
   if (workers.matching > 0 || plan.placed)
     lines.push(
       `  executions  ${executions.typical} per chunk with all checks (${executions.low} to ${executions.high})`,

@@ -5,10 +5,11 @@ import type { JobSettings } from '../../model/job.ts'
 import { CHANGEABLE_SETTINGS } from '../../model/job-history.ts'
 import { pick } from '../../util/pick.ts'
 import { parseMemory } from '../map/option-values.ts'
+import { withComparisonOptions } from './comparison-options.ts'
 
 /** Adds the options of `JobOptions`. */
 export function withJobOptions(command: Command): Command {
-  return command
+  command
     .option('--app <dir|tag>', 'app to run')
     .option('--partitioner <name|dir|tag>', 'splits the input into chunks; default passthrough')
     .option('--assembler <name|dir|tag>', 'merges the chunk results; default passthrough')
@@ -29,7 +30,7 @@ export function withJobOptions(command: Command): Command {
     )
     .option('--name <text>', 'name of the job')
     .option('--confidence <percent>', 'minimum share of correct results; default 99', numberIn(50, 99.999))
-    .option('--tolerance <x>', 'compare results by content; numbers may differ by this share', numberIn(0, 1))
+  return withComparisonOptions(command)
     .option('--replicas <n>', 'require N matching independent results, regardless of reputation', integerInRange(1, 7))
     .addOption(
       new Option('--trust <level>', 'which workers may run chunks; default open (any worker)').choices([
@@ -64,7 +65,7 @@ export function withReuse(command: Command): Command {
 
 /** Adds the options of `job update`, which `job retry` takes too. */
 export function withSettings(command: Command): Command {
-  return command
+  command
     .option('--budget <byc>', 'maximum total cost, including what is spent', byteChips)
     .option('--max-price <byc>', 'maximum price per chunk', byteChips)
     .option('--task-timeout <s>', 'timeout per task', numberIn(0.001, 86_400))
@@ -72,7 +73,7 @@ export function withSettings(command: Command): Command {
     .option('--retries <n>', 'maximum retries per chunk', integerInRange(0, 100))
     .option('--priority <n>', 'priority among your jobs', integerInRange(-100, 100))
     .option('--memory <size>', 'memory limit per task, like 3G', memoryMiB)
-    .option('--tolerance <x>', 'compare results by content; numbers may differ by this share', numberIn(0, 1))
+  return withComparisonOptions(command)
     .option('--allow-partial', 'deliver partial results if some chunks fail')
     .option('--no-allow-partial', 'fail if a chunk fails')
 }

@@ -14,9 +14,10 @@ import { saveReceiptBeside } from '../../sdk/results/job-files.ts'
 import { lostTimeText } from './lost-time.ts'
 import { reuseLines } from '../../model/reuse.ts'
 import { quoted } from '../../util/shell-line.ts'
-import { describeCoverage } from '../../model/coverage.ts'
+import { checkRows } from '../../model/coverage.ts'
 import { KeepAwake } from '../../node/keep-awake.ts'
 import { tuneHeapGrowth } from '../../util/v8-flags.ts'
+import { WarningFilter } from '../../sdk/client/warning-filter.ts'
 
 export interface WaitCommand extends CommandOptions {
   readonly out?: string
@@ -69,14 +70,11 @@ async function followToEnd(waiting: AwaitedJob): Promise<number> {
   }
 }
 
-/** A difference is shown at once, since its remedy applies to the running job. Each further one changes the text. */
-const MAX_EARLY_WARNINGS = 4
-
 /** Shows the job until it has ended. */
 async function follow(waiting: AwaitedJob): Promise<void> {
   const { job, connect, command, leaving } = waiting
   const progress = waiting.attached?.progress ?? new JobProgress()
-  const warned = new Set<string>()
+  const warnings = new WarningFilter()
   let hasToldReuse = false
   await watchJob(job.id, {
     connect,
@@ -93,20 +91,13 @@ async function follow(waiting: AwaitedJob): Promise<void> {
         hasToldReuse = true
         for (const line of reuseLines(view.reuse)) progress.say(line)
       }
-      // other warnings contain counts that change until the end
-      for (const warning of view.verification.suspect ||
-      (view.verification.differences !== undefined && warned.size < MAX_EARLY_WARNINGS)
-        ? view.warnings
-        : []) {
-        if (!warned.has(warning)) progress.say(`warning: ${warning}`)
-        warned.add(warning)
-      }
+      for (const warning of warnings.urgent(view)) progress.say(`warning: ${warning}`)
     }
   }).finally(() => progress.done())
-  for (const warning of waiting.job.warnings) if (!warned.has(warning)) say(`warning: ${warning}`)
+  for (const warning of warnings.remaining(waiting.job)) say(`warning: ${warning}`)
   for (const entry of waiting.job.lost ?? []) say(`recomputed: ${lostTimeText(entry)}`)
   const { verification, chunks } = waiting.job
-  if (verification.coverage !== undefined) say(`checked: ${describeCoverage(verification.coverage, chunks.done)}`)
+  for (const [label, text] of checkRows(verification, chunks.done)) say(`${label}: ${text}`)
 }
 
 async function deliver({ job, connect, command, leaving, isLocal }: AwaitedJob): Promise<number> {

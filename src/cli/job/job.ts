@@ -31,7 +31,7 @@ import { lostTimeText } from './lost-time.ts'
 import { reuseLines } from '../../model/reuse.ts'
 import { withLocalPaths } from '../../sdk/jobs/local-paths.ts'
 import { type Dispute } from '../../model/comparison.ts'
-import { describeCoverage } from '../../model/coverage.ts'
+import { checkRows } from '../../model/coverage.ts'
 import { describeDifference } from '../../model/difference-text.ts'
 
 /** Bounded by the maximum setTimeout delay. */
@@ -169,7 +169,7 @@ async function describe(id: string, command: CommandOptions): Promise<void> {
     ...(job.reuse === undefined ? [] : reuseLines(job.reuse)).map(text => ['reuse', text] as const),
     ['blocks', `${job.partitioner} → ${job.app} → ${job.assembler}`],
     ['chunks', `${chunks.done} done, ${chunks.active} active, ${chunks.failed} failed, ${chunks.total} in all`],
-    ['checked', job.verification.coverage && describeCoverage(job.verification.coverage, job.chunks.done)],
+    ...checkRows(job.verification, job.chunks.done),
     ['confidence', confidenceOf(job)],
     ['checks', checksText(job)],
     ['differed', differencesText(job)],

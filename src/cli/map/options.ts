@@ -19,9 +19,11 @@ import {
   type Timeout,
   unescaped
 } from './option-values.ts'
+import { MAP_DETERMINISMS, type VerificationOptions } from '../../model/map.ts'
+import { withComparisonOptions } from '../job/comparison-options.ts'
 
 /** The options of `nightshift map`. Where GNU parallel has an option for the same thing, it has the same name. */
-export interface MapOptions extends CommandOptions {
+export interface MapOptions extends CommandOptions, VerificationOptions {
   // input
   readonly lines?: readonly string[]
   readonly argFile?: readonly string[]
@@ -74,7 +76,6 @@ export interface MapOptions extends CommandOptions {
   readonly memory?: number
   readonly priority?: number
   readonly budget?: string
-  readonly tolerance?: number
   readonly chunk?: number
   readonly retries?: number
   readonly timeout?: Timeout
@@ -145,7 +146,7 @@ export function withMapOptions(command: Command): Command {
     hidden(flags, () => {
       throw new NightshiftError('NS_E_USAGE', `${flags.replace(/ <.*/, '')} is not supported`, { remedy })
     })
-  return command
+  command
     .optionsGroup('Input, besides files and globs before "--" and values after ":::":')
     .option('--lines <file>', 'each non-empty line of a file; - is standard input', repeatable)
     .option('-a, --arg-file <file>', 'each line of a file', repeatable)
@@ -216,7 +217,6 @@ export function withMapOptions(command: Command): Command {
     .option('--cores <n>', 'cores per command', numberIn(0.1, 4096))
     .option('--gpus <n>', 'GPUs per command, named in its CUDA_VISIBLE_DEVICES', integerInRange(0, 16))
     .option('--memory <size>', "memory per command, like 3G; default: a slot's share", parseMemory)
-    .option('--tolerance <x>', 'with --trust open: numbers in results may differ by this share', numberIn(0, 1))
     .option('--budget <byc>', 'maximum total cost on paid workers; default 100, or your balance if lower', byteChips)
     .option('--priority <n>', 'run before your jobs with a lower priority', integerInRange(-100, 100))
     .addOption(
@@ -234,6 +234,9 @@ export function withMapOptions(command: Command): Command {
     .option('--after <job>', 'read the input and start once this job has completed', repeatable)
     .option('--checkpoint <pattern>', 'files from which a restarted command resumes, such as {.}.ckpt', repeatable)
     .option('--checkpoint-every <time>', 'running time between two checkpoints', secondsFrom(0.1))
+    .optionsGroup('With --trust open:')
+    .option('--replicas <n>', 'require N matching independent results, regardless of reputation', integerInRange(1, 7))
+  return withComparisonOptions(command, MAP_DETERMINISMS)
     .optionsGroup('Output:')
     .option('--dry-run', 'print the commands instead of running them')
     .option('-v', 'print each command before its output')

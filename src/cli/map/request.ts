@@ -19,6 +19,8 @@ import { refuseUnsupported } from '../../commands/client/template/syntax-check.t
 import { say } from '../output.ts'
 import type { MapOptions } from './options.ts'
 import { mayStream } from './streaming.ts'
+import { VERIFICATION_OPTIONS } from '../../model/map.ts'
+import { pick } from '../../util/pick.ts'
 
 /** The operands of `map`. */
 export interface MapWords {
@@ -77,7 +79,7 @@ export async function commandRequestOf(
     gpus,
     priority,
     budget,
-    tolerance: options.tolerance,
+    ...pick(options, VERIFICATION_OPTIONS),
     overwrite,
     share: options.share,
     envNames: options.env?.flatMap(names => names.split(',')),

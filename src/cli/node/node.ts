@@ -7,11 +7,12 @@ import { verifySignature } from '../../protocol/signing.ts'
 import { checkEvidence, type Evidence, readEvidence } from '../../verification/evidence.ts'
 import { readUserTextFile } from '../../fs/read-text.ts'
 import { addCommand, type Run, withCoordinator } from '../options.ts'
-import { type Columns, type CommandOptions, EXIT, type Format, printResult, printRows } from '../output.ts'
+import { type Columns, type CommandOptions, EXIT, type Format, printResult, printRows, say } from '../output.ts'
 import { formatBytes, formatDuration, formatTime, reasonText, roundedAmount } from '../../util/format.ts'
 import { defineOwnerCommands } from './node-owner.ts'
 import { describeRestriction } from '../../model/restriction.ts'
 import { versionText } from '../../model/versions.ts'
+import { type SharedAddress, sharedAddressRemedy, sharedAddressText } from '../../model/shared-address.ts'
 
 export function define(node: Command, run: Run): void {
   withCoordinator(addCommand(node, 'list', 'list workers with their state and load'))
@@ -27,6 +28,9 @@ export function define(node: Command, run: Run): void {
     .option('--now', 'reassign its running tasks immediately')
     .option('--remove', 'undo the dismissal')
     .action(run(dismiss))
+  withCoordinator(addCommand(node, 'vouch <peer...>', 'let workers that share an address check each other'))
+    .option('--remove', 'count them by their address again')
+    .action(run(vouch))
   withCoordinator(addCommand(node, 'pardon <peer>', "lift a worker's strikes, bans and exclusions")).action(run(pardon))
   addCommand(node, 'verify <file>', 'verify evidence against a worker, offline').action(run(verifyEvidence))
   defineOwnerCommands(node, run)
@@ -86,9 +90,9 @@ function columnSets(text: string): readonly ColumnSet[] {
 
 /** JSON output has all fields, regardless of `--show`. */
 async function list(command: CommandOptions & { readonly show?: readonly ColumnSet[] }): Promise<void> {
-  const { machines: nodes } = await (
+  const { machines: nodes, sharedAddress } = await (
     await findCoordinator(command.data)
-  ).get<{ machines: readonly MachineView[] }>('/v1/computing/machines')
+  ).get<{ machines: readonly MachineView[]; sharedAddress?: SharedAddress }>('/v1/computing/machines')
   const sets = command.show?.map((name): Columns<MachineView> => COLUMN_SETS[name])
   // the user's own machines are neither paid nor verified
   const usual = nodes.every(({ own }) => own) ? MACHINE_COLUMNS : { ...MACHINE_COLUMNS, ...RESULTS, ...EARNED }
@@ -99,12 +103,14 @@ async function list(command: CommandOptions & { readonly show?: readonly ColumnS
     nodes,
     nodes.some(({ outdated }) => outdated) ? { ...columns, version: versionText } : columns
   )
+  if (sharedAddress !== undefined) say(`${sharedAddressText(sharedAddress)}; ${sharedAddressRemedy(sharedAddress)}`)
 }
 
-function stateOf({ dismissed, banned, own, trusted, connected }: MachineView): string {
+function stateOf({ dismissed, banned, own, trusted, connected, vouched }: MachineView): string {
   if (dismissed) return connected ? 'dismissed' : 'dismissed, away'
   if (own) return connected ? 'yours' : 'yours, away'
   if (banned) return 'banned'
+  if (vouched === true && !trusted) return connected ? 'vouched' : 'vouched, away'
   return trusted && connected ? 'trusted' : connected ? 'connected' : 'away'
 }
 
@@ -178,6 +184,18 @@ async function dismiss(
     isDismissed ? `${peer} gets no more work from here` : `${peer} ${again}`,
     ...remaining
   )
+}
+
+async function vouch(peers: readonly string[], command: CommandOptions & { readonly remove?: boolean }): Promise<void> {
+  const client = await findCoordinator(command.data)
+  const isVouched = command.remove !== true
+  for (const peer of peers) {
+    const path = `/v1/computing/machines/${encodeURIComponent(peer)}/vouched`
+    if (isVouched) await client.put(path)
+    else await client.delete(path)
+  }
+  const effect = isVouched ? 'counts as a host of its own; its results are checked as usual' : 'counts by its address'
+  printResult(command.output, { peers, vouched: isVouched }, ...peers.map(peer => `${peer} ${effect}`))
 }
 
 async function own(peer: string, command: CommandOptions & { readonly remove?: boolean }): Promise<void> {

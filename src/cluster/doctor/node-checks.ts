@@ -13,6 +13,7 @@ import { formatDuration, formatTime, present, reasonText } from '../../util/form
 import { broken, type Finding, note, ok, warning } from './machine-checks.ts'
 import { describeRestriction } from '../../model/restriction.ts'
 import { isNewer, versionOfAgent } from '../../model/versions.ts'
+import { sharedAddressRemedy, sharedAddressText } from '../../model/shared-address.ts'
 
 /** The fields of `GET /v1/computing/reachability` used here. */
 export interface DialResult extends Pick<Reachability, 'dialable'> {
@@ -137,7 +138,7 @@ export function checkVersions(
   return [ok('VERSION', `version ${running}${compared}`), ...findings]
 }
 
-export function checkCoordinator({ condition, workers, away }: CoordinatorStatus): readonly Finding[] {
+export function checkCoordinator({ condition, workers, away, sharedAddress }: CoordinatorStatus): readonly Finding[] {
   return [
     ...away.map(machine => checkAway(machine, Date.now())),
     ...(condition === undefined
@@ -149,6 +150,9 @@ export function checkCoordinator({ condition, workers, away }: CoordinatorStatus
             'if no other process has the newer ledger: "nightshift ledger adopt-receipts"'
           )
         ]),
+    ...(sharedAddress === undefined
+      ? []
+      : [note('SHARED_ADDRESS', sharedAddressText(sharedAddress), sharedAddressRemedy(sharedAddress))]),
     workers > 0
       ? ok('WORKERS', `${counted(workers, 'worker')} connected`)
       : note(

@@ -1,5 +1,6 @@
 import type { LostTime, SHARING_MODES } from '../../model/command.ts'
 import type { NightshiftError } from '../../model/errors.ts'
+import type { VerificationOptions } from '../../model/map.ts'
 
 /** As the first word of a command, stands for the worker's shell: `[SHELL, '-c', line]`. */
 export const SHELL = '\0shell'
@@ -56,7 +57,7 @@ export interface FilledCommand {
   readonly checkpointPatterns?: readonly string[] | undefined
 }
 
-export interface CommandRunOptions {
+export interface CommandRunOptions extends VerificationOptions {
   /** an image name, or a directory (`./tools`) with an image recipe */
   readonly image?: string | undefined
   /** `open`, `verified`, `private` (the default) or `local` */
@@ -98,8 +99,6 @@ export interface CommandRunOptions {
   readonly priority?: number | undefined
   /** maximum total cost on paid workers, in ByteChips */
   readonly budget?: string | undefined
-  /** for results of untrusted workers */
-  readonly tolerance?: number | undefined
   /** replace and remove the user's files without keeping them as `.old` */
   readonly overwrite?: boolean | undefined
   /** skip commands that have `ended`, or only those that have `succeeded`, unless what they depend on changed */

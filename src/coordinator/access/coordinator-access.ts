@@ -16,6 +16,9 @@ import { EphemeralAccess } from './ephemeral.ts'
 import { JobAccess } from './jobs.ts'
 import { LedgerAccess } from './ledger.ts'
 import { isNewer, versionOfAgent } from '../../model/versions.ts'
+import { findWorker } from '../reports/find-worker.ts'
+import { sharedAddressAmong } from '../reports/shared-addresses.ts'
+import type { SharedAddress } from '../../model/shared-address.ts'
 
 /** Offline machines listed in the status. */
 const MAX_OFFLINE_LISTED = 10
@@ -63,6 +66,7 @@ export class CoordinatorAccess {
       isUnisolated: [...executors.values()].some(({ isolation }) => isolation === 'process'),
       workers: [...state.workers.values()].filter(worker => worker.connected && worker.offer !== undefined).length,
       away: offlineMachines(state, clock.now()).slice(0, MAX_OFFLINE_LISTED),
+      sharedAddress: this.sharedAddress(),
       jobs: state.jobs.size,
       ownOnly: state.config.ownOnly === true,
       isPrivate: state.config.ownOnly === true || state.config.isPrivate === true,
@@ -145,6 +149,18 @@ export class CoordinatorAccess {
     return this.worker(peer)
   }
 
+  /** @param end the peer id, or its short form from listings. A name could be taken by another key at the address */
+  async setVouched(end: string, isVouched: boolean): Promise<MachineRecord | undefined> {
+    const peer = this.#find(end, ({ vouched = false, peer }) => vouched || end.endsWith(shortPeer(peer)))
+    await this.#io.request({ kind: 'vouch', peer, isVouched })
+    return this.worker(peer)
+  }
+
+  sharedAddress(): SharedAddress | undefined {
+    const { workers, dismissed } = this.#io.state
+    return sharedAddressAmong([...workers.values()].filter(({ connected, peer }) => connected && !dismissed.has(peer)))
+  }
+
   async pardon(end: string): Promise<MachineRecord | undefined> {
     const peer = this.#find(end)
     await this.#io.request({ kind: 'pardon', peer })
@@ -171,25 +187,8 @@ export class CoordinatorAccess {
     return { ...machine, running: machine.running + running, accepted: machine.accepted + accepted }
   }
 
-  #find(end: string, isCandidate: (machine: MachineView) => boolean = () => true): string {
-    const all = this.workers()
-    // an exact id wins, or a peer could evade dismissal by using that id as another key's name
-    if (all.some(({ peer }) => peer === end)) return end
-    const matching = all.filter(({ peer, name }) => peer.endsWith(end) || name === end)
-    const found = matching.filter(isCandidate)
-    const [worker] = found
-    if (worker === undefined && matching.length > 0)
-      throw new NightshiftError('NS_E_USAGE', `${end} is not a machine of yours, and names can be spoofed`, {
-        remedy: 'use its peer id, shown by "nightshift status" on that machine'
-      })
-    if (worker === undefined || found.length > 1) {
-      throw new NightshiftError(
-        'NS_E_USAGE',
-        found.length > 1 ? `${end} matches ${found.length} workers` : `no worker ${end} is known here`,
-        { remedy: '"nightshift node list" shows all' }
-      )
-    }
-    return worker.peer
+  #find(end: string, isCandidate?: (machine: MachineView) => boolean): string {
+    return findWorker(this.workers(), end, isCandidate)
   }
 
   incidents(): readonly Incident[] {

@@ -152,7 +152,7 @@ export function resultSet(io: CoordinatorIo, job: Job): ResultSet {
 /** Files that a chunk's app leaves out of verification never reach the assembler. */
 async function* readResults(io: CoordinatorIo, job: Job): AsyncGenerator<ChunkResult> {
   const { id, spec } = job.record
-  const tests = [...(spec.earlier ?? []), spec].map(({ app }) => ignoredFileTest(app.manifest))
+  const tests = [...(spec.earlier ?? []), spec].map(({ app }) => ignoredFileTest({ ...spec, app }))
   for await (const [index, files] of RESULTS.entries(io.store, id)) {
     const chunk = Number.parseInt(index, 16)
     const ofChunk = [tests[job.chunks[chunk]?.app ?? 0], tests.at(-1)]

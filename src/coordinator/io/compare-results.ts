@@ -1,11 +1,11 @@
-import { compareRulesOf, ignoredFileTest } from '../../data/compare/rules.ts'
+import { ignoredFileTest } from '../../data/compare/rules.ts'
 import { runComparator } from '../../data/compare/run-comparator.ts'
 import { type ComparedFile, hasShell, type ThroughSandbox } from '../../data/compare/through.ts'
 import type { FileRef } from '../../model/files.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { ResultsChecked } from '../events.ts'
 import type { Job } from '../job-state.ts'
-import { comparesContent } from '../verification/comparability.ts'
+import { compareSettingsOf } from '../../model/job-comparison.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { engineLimits } from './run-engine.ts'
 import { runBlock } from './run-block.ts'
@@ -30,10 +30,7 @@ export async function compareStoredResults(
   const { id, spec } = job.record
   const executor = io.executors.get('host')
   if (executor === undefined) return { text: 'it has no sandbox for programs of the machine' }
-  const settings = {
-    rules: compareRulesOf(spec.app.manifest),
-    tolerance: comparesContent(job) ? spec.config.tolerance : 0
-  }
+  const settings = compareSettingsOf(spec)
   const limits = engineLimits(Math.max(MIN_TIMEOUT_S, spec.config.taskTimeout))
   const printed = io.locks.openStep(id, io.blobs)
   try {
@@ -93,7 +90,7 @@ export async function logIgnoredFiles(
   job: Job,
   { attempt, worker, files }: Extract<CoordinatorEffect, { readonly kind: 'log-ignored-files' }>
 ): Promise<void> {
-  const isIgnored = ignoredFileTest(job.record.spec.app.manifest)
+  const isIgnored = ignoredFileTest(job.record.spec)
   for (const { path, size, sha256 } of files.filter(file => isIgnored(file.path)).slice(0, MAX_LOGGED_FILES)) {
     const parts: Uint8Array[] = []
     for await (const part of io.blobs.open(sha256, { end: Math.min(size, LIMITS.attemptLogBytes) }))

@@ -1,7 +1,7 @@
 import { validateParams } from '../../data/blocks/params.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
 import { choosePlatform } from '../../runtime/platform-choice.ts'
-import { type Block, type BlockKind, checkTolerance, resultCheckerOf, secretsOf } from '../../model/block.ts'
+import { type Block, type BlockKind, resultCheckerOf, secretsOf } from '../../model/block.ts'
 import { parseByc } from '../../model/bytechip.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { checkRelativePath } from '../../model/paths.ts'
@@ -29,6 +29,10 @@ import type { BlobRef } from '../../model/services.ts'
 import type { SettingsUpdate } from '../events.ts'
 import { maxPriceOf, specWithSettings } from '../job-settings.ts'
 import { resolveReuse } from './reuse.ts'
+import { checkComparisonSettings } from '../../model/job-comparison.ts'
+import { checkJobRules } from '../../data/compare/rules.ts'
+import { findWorker } from '../reports/find-worker.ts'
+import { viewMachines } from '../reports/views.ts'
 
 /** The submitting user; default: the coordinator's owner. */
 export interface Submitter {
@@ -69,7 +73,7 @@ export async function resolveJobRequest(
     ...(request.after === undefined ? {} : { after: request.after }),
     ...(request.inputFrom === undefined ? {} : { inputFrom: request.inputFrom }),
     ...resolveReuse(io.state, user, request.resultsFrom),
-    config: request.config
+    config: withPeerIds(io, request.config)
   }
   checkPlatforms(io, spec, user)
   const images = await resolveImages(io, blocksOf(spec), user)
@@ -157,12 +161,24 @@ export async function resolveReplacementApp(
 }
 
 /** Stores the task spec that a job would have with these settings. */
-export async function resolveSettings(io: CoordinatorIo, job: Job, settings: JobSettings): Promise<SettingsUpdate> {
+export async function resolveSettings(io: CoordinatorIo, job: Job, given: JobSettings): Promise<SettingsUpdate> {
+  const settings = withPeerIds(io, given)
+  checkJobRules(specWithSettings(job.record.spec, settings))
   const isRevised = REVISED_SETTINGS.some(name => settings[name] !== undefined)
   return {
     settings,
     task: isRevised ? await storeTask(io, job, specWithSettings(job.record.spec, settings)) : undefined
   }
+}
+
+/** A whole peer id needs no lookup, since the coordinator may have forgotten that worker. */
+const PEER_ID = /^(12D3Koo|Qm)[1-9A-HJ-NP-Za-km-z]{44,45}$/
+
+/** @throws NS_E_USAGE if a distrusted worker is unknown or ambiguous */
+function withPeerIds<T extends JobSettings>({ state, clock }: CoordinatorIo, settings: T): T {
+  if (settings.distrust === undefined) return settings
+  const all = viewMachines(state, clock.now())
+  return { ...settings, distrust: settings.distrust.map(name => (PEER_ID.test(name) ? name : findWorker(all, name))) }
 }
 
 /** Returns undefined until the job is partitioned. */
@@ -309,7 +325,8 @@ async function engineParams(
 /** Requires that the coordinator can run the app's result checker, if acceptance depends on it. */
 function checkResultChecker(io: CoordinatorIo, { app, config }: JobSpec): void {
   const { determinism, name, platform } = app.manifest
-  checkTolerance(app.manifest, config.tolerance)
+  checkComparisonSettings({ app, config })
+  checkJobRules({ app, config })
   if (resultCheckerOf(app.manifest) === undefined) return
   if (determinism === 'self-checked' && (config.replicas ?? 1) > 1) {
     throw new NightshiftError(

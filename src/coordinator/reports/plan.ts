@@ -29,6 +29,8 @@ import { toHundredths, scoreView, type ScoreView } from './explain.ts'
 import { type PlacementFailure, explainPlacementFailure } from './plan-obstacles.ts'
 import { type PlannedTime, plannedTime } from './time-left.ts'
 import type { ReuseView } from '../../model/reuse.ts'
+import type { SharedAddress } from '../../model/shared-address.ts'
+import { sharedAddressAmong } from './shared-addresses.ts'
 
 interface Band<T> {
   readonly low: T
@@ -72,6 +74,7 @@ export interface JobPlan {
   }
   /** workers connected, and those that match */
   readonly workers: { readonly connected: number; readonly matching: number; readonly slots: number }
+  readonly sharedAddress?: SharedAddress | undefined
   /** runs per accepted chunk, including verification */
   readonly executions: Band<number>
   readonly price: {
@@ -134,6 +137,7 @@ export function planOf(state: CoordinatorState, job: Job, chunks: ChunkCount, no
     chunks,
     chunk: { medianMs: workMs(job), p90Ms: p90Ms(job), source, earlierJobs: job.earlier?.jobs ?? 0 },
     workers: { connected: connected.length, matching: matching.length, slots },
+    sharedAddress: sharedAddressAmong(matching.map(({ worker }) => worker)),
     executions,
     price: priceBand(job, matching, chunks.count, executions, ceiling, isLocal),
     ...(waiting !== undefined || source === 'unknown'

@@ -62,10 +62,12 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
       coverage: checkCoverageOf(record),
       differences: record.differences,
       tolerance: record.spec.config.tolerance,
+      largestAccepted: record.largestAccepted,
+      unverifiedParts: record.unverifiedParts,
       overhead: computed === 0 ? 0 : Math.round((record.executions / computed) * 100) / 100,
       suspect: record.nondeterministic !== undefined
     },
-    warnings: warningsOf(job),
+    warnings: warningsOf(state, job, now),
     ...(lost.length === 0 ? {} : { lost }),
     chunks: { total: record.chunkCount, done: record.verified, failed: record.failed, active: job.active.size },
     rate,
@@ -88,7 +90,7 @@ function reuseOf({ spec: { reuse }, reused = 0, notReused }: JobRecord): Pick<Jo
 }
 
 /** Warnings for the owner of a job. */
-function warningsOf(job: Job): readonly string[] {
+function warningsOf(state: CoordinatorState, job: Job, now: number): readonly string[] {
   const { record } = job
   const { partitionerWarnings = [], assemblerWarnings = [] } = record
   return [
@@ -97,7 +99,7 @@ function warningsOf(job: Job): readonly string[] {
     ...assemblerWarnings,
     ...missingChunks(record),
     ...checkpointWarnings(record),
-    ...verificationWarnings(job)
+    ...verificationWarnings(state, job, now)
   ]
 }
 
@@ -164,6 +166,8 @@ export interface MachineView {
   readonly own: boolean
   /** the operator has stopped scheduling on it */
   readonly dismissed: boolean
+  /** the operator vouches that it is independent of other workers at its address */
+  readonly vouched?: true
   /** pieces of evidence against it */
   readonly evidence: number
   /** why it rejects this coordinator */
@@ -174,7 +178,7 @@ export interface MachineView {
 export function viewMachines(state: CoordinatorState, now: number): readonly MachineView[] {
   const remembered = [...state.reputations.keys()].filter(name => !isHostName(name))
   // a mark can be removed only from a listed machine
-  const marked = [...state.ownMachines, ...state.dismissed]
+  const marked = [...state.ownMachines, ...state.dismissed, ...state.vouched]
   const peers = new Set([...state.workers.keys(), ...remembered, ...state.machines.keys(), ...marked])
   const evidence = new Map<string, number>()
   for (const incident of state.incidents)
@@ -214,6 +218,7 @@ export function viewMachines(state: CoordinatorState, now: number): readonly Mac
       trusted: isTrusted(state, peer, now),
       own: state.ownMachines.has(peer),
       dismissed: state.dismissed.has(peer),
+      ...(state.vouched.has(peer) ? { vouched: true } : {}),
       evidence: evidence.get(peer) ?? 0,
       ...(worker?.rejection === undefined ? {} : { refusal: worker.rejection })
     }

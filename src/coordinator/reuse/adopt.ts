@@ -8,6 +8,8 @@ import { resetChunk } from '../scheduling/attempts.ts'
 import { RESULTS } from '../tables.ts'
 import type { Turn } from '../turn.ts'
 import { countCoverage } from '../verification/pipeline/coverage.ts'
+import { MAX_DISTRUSTED_WORKERS } from '../../model/job.ts'
+import type { CoordinatorState } from '../state.ts'
 
 export function adoptResults(
   turn: Turn,
@@ -31,7 +33,20 @@ export function adoptResults(
     record.reused = (record.reused ?? 0) + 1
     record.risk += result.risk
     notePaid(turn.state, job, chunk)
+    noteDismissed(turn.state, record, chunk)
   }
+}
+
+/** A dismissal need not be for wrong results, so they are reused, but with a warning. */
+function noteDismissed({ dismissed, self }: CoordinatorState, record: JobRecord, { reused, value }: Chunk): void {
+  const runs = reused?.by ?? []
+  if (runs.some(run => run.worker === self && run.value === value)) return
+  const found = runs.map(({ worker }) => worker).filter(worker => dismissed.has(worker))
+  if (found.length === 0) return
+  record.reusedFromDismissed = [...new Set([...(record.reusedFromDismissed ?? []), ...found])].slice(
+    0,
+    MAX_DISTRUSTED_WORKERS
+  )
 }
 
 /** Undoes the adoptions of a partitioning that did not finish. */
@@ -46,6 +61,7 @@ export function discardReused(turn: Turn, job: Job): void {
   }
   Object.assign(record, { verified: 0, decided: 0, risk: 0 })
   delete record.reused
+  delete record.reusedFromDismissed
   delete record.coverage
   delete record.samples
   job.paidChunks.clear()

@@ -1,6 +1,7 @@
 // When the result of an earlier job holds for a new one: the app would see the same, the result was verified as
 // strictly as the new job asks, and nothing has come to light since about the hosts that gave it.
-import { permissionsRequestedBy, usesBuiltinComparator } from '../../model/block.ts'
+import { permissionsRequestedBy } from '../../model/block.ts'
+import { type ComparedSpec, compareSettingsOf, determinismOf, usesComparator } from '../../model/job-comparison.ts'
 import type { JobSpec } from '../../model/job.ts'
 import type { ReuseObstacle } from '../../model/reuse.ts'
 import { CERTAIN } from '../../verification/credibility.ts'
@@ -14,7 +15,7 @@ import { specOfApp, specOfRevision, taskHashOf, taskOf } from '../scheduling/tas
 import type { CoordinatorState } from '../state.ts'
 import { hasUnverifiableResults } from '../verification/pipeline/summary.ts'
 import { fixedReplicas } from '../verification/policy.ts'
-import { accuserIn, isStruck, passesFor, reputationOf } from '../verification/trust.ts'
+import { accuserIn, isDistrusted, isStruck, passesFor, reputationOf } from '../verification/trust.ts'
 import { pick } from '../../util/pick.ts'
 import { ignoresPosition } from '../../model/chunk-position.ts'
 
@@ -53,6 +54,7 @@ export class ReuseRules {
     const reused = chunk.reused ?? originOf(this.#earlier.id, chunk, app)
     const result = { value, reused, risk: hasUnverifiableResults(this.#earlier) ? CERTAIN : (chunk.risk ?? CERTAIN) }
     const wasRunHere = reused.by.some(run => run.worker === this.#state.self && run.value === value)
+    if (!wasRunHere && reused.by.some(({ worker }) => isDistrusted(this.#job, worker))) return 'DISTRUSTED'
     if (!wasRunHere && reused.by.some(run => this.#wasCaught(run, reused.by.length === 1))) return 'HOST_CAUGHT'
     return this.#isVerified(result, app) ? { ...result, ...pick(chunk, ['coverage']) } : 'LESS_VERIFIED'
   }
@@ -117,20 +119,24 @@ function programOf(spec: JobSpec): string {
 }
 
 function comparesAsStrictly(before: JobSpec, spec: JobSpec): boolean {
-  const rulesOf = ({ app: { manifest } }: JobSpec): unknown => [
-    manifest.determinism,
-    manifest.comparator,
-    manifest.checker,
-    manifest.compare
-  ]
-  // which of a job's tolerances applied to a chunk is not recorded, so each must satisfy the new job
+  const rulesOf = ({ app: { manifest } }: JobSpec): string =>
+    JSON.stringify([manifest.determinism, manifest.comparator, manifest.checker, manifest.compare])
+  const hasOwnRulesOfNewJob = (config: ComparedSpec['config']): boolean =>
+    config.determinism === spec.config.determinism &&
+    JSON.stringify(config.compare) === JSON.stringify(spec.config.compare)
+  const isExact = (config: ComparedSpec['config']): boolean =>
+    config.compare === undefined &&
+    compareSettingsOf({ app: before.app, config }).tolerance === 0 &&
+    determinismOf({ app: before.app, config }) !== 'class'
+  // which of a job's settings applied to a chunk is not recorded, so each must satisfy the new job
   const asked = spec.config.tolerance
-  const isTightEnough = [before.config, ...(before.revisions ?? [])].every(({ tolerance }) =>
-    tolerance === undefined
-      ? asked === undefined || !usesBuiltinComparator(before.app.manifest)
-      : tolerance <= (asked ?? 0)
-  )
-  return isTightEnough && JSON.stringify(rulesOf(before)) === JSON.stringify(rulesOf(spec))
+  const isTightEnough = (config: ComparedSpec['config']): boolean =>
+    config.tolerance === undefined
+      ? asked === undefined || !usesComparator({ app: before.app, config })
+      : config.tolerance <= (asked ?? 0)
+  const configs = [before.config, ...(before.revisions ?? [])]
+  const isStrict = configs.every(config => isTightEnough(config) && (hasOwnRulesOfNewJob(config) || isExact(config)))
+  return isStrict && rulesOf(before) === rulesOf(spec)
 }
 
 function originOf(job: string, chunk: Chunk, { specHashes }: EarlierApp): ResultOrigin {

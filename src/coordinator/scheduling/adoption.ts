@@ -29,6 +29,7 @@ import { slotsOf } from '../workers.ts'
 import { excuseAbsence, lastSeenAt, progressMs } from './absence.ts'
 import { endAttempt, requeue } from './attempts.ts'
 import { mayRun } from './eligibility.ts'
+import { isDistrusted } from '../verification/trust.ts'
 
 // An attempt *lapses* when its worker is absent for too long. For billing and verification it has then expired: its
 // hold is void and its chunk is open to others. But the worker is not told to stop. When it returns, the attempt is
@@ -78,7 +79,7 @@ function keepsStanding(turn: Turn, { job, attempt }: Lapsed): boolean {
   const { state, now } = turn
   const { worker, adoptions = 0 } = attempt
   if (attemptPolicy(attempt).enforcesQuotas && adoptions >= MAX_UNTRUSTED_ADOPTIONS) return false
-  if (state.dismissed.has(worker) || behindReason(state) !== undefined) return false
+  if (state.dismissed.has(worker) || isDistrusted(job, worker) || behindReason(state) !== undefined) return false
   if (isBanned(reputationOf(state, worker), now, accuserIn(state, job))) return false
   if (trustObstacle(state, job, worker, now) !== undefined) return false
   if (isAuthoritative(attempt) && !decidesAlone(state, job, worker, now)) return false

@@ -4,19 +4,24 @@ import { openAttempts } from '../attempt.ts'
 import type { Chunk, Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import { mostlyDiffers } from './tallies.ts'
-import { usesBuiltinComparator } from '../../model/block.ts'
+import { determinismOf, usesComparator } from '../../model/job-comparison.ts'
 
 // Results of some apps are the same bit by bit only on machines of one numeric class.
 
 /** True if results are verified by byte equality. */
 export function comparesBytes({ record }: Job): boolean {
-  const { determinism } = record.spec.app.manifest
-  return (determinism === 'bitwise' || determinism === 'class') && record.spec.config.tolerance === undefined
+  const determinism = determinismOf(record.spec)
+  return (determinism === 'bitwise' || determinism === 'class') && !usesComparator(record.spec)
 }
 
 /** True if the built-in comparator decides which results are equal. */
 export function comparesContent({ record: { spec } }: Job): boolean {
-  return spec.config.tolerance !== undefined || usesBuiltinComparator(spec.app.manifest)
+  return usesComparator(spec)
+}
+
+/** True if no number may differ, whether bytes or contents are compared. */
+export function demandsEqualContent({ record: { spec } }: Job): boolean {
+  return (spec.config.tolerance ?? (determinismOf(spec) === 'fuzzy' ? undefined : 0)) === 0
 }
 
 /** The built-in comparator runs in the sandbox for programs of the machine. */
@@ -35,7 +40,7 @@ export function isVerifiable(job: Job): boolean {
 }
 
 export function comparesByClass({ record }: Job): boolean {
-  return record.spec.app.manifest.determinism === 'class' && (record.spec.config.tolerance ?? 0) === 0
+  return determinismOf(record.spec) === 'class' && (record.spec.config.tolerance ?? 0) === 0
 }
 
 /** A worker's numeric class for this job; empty if results are comparable across all machines. */

@@ -4,14 +4,16 @@ import { chunksAt, type Job } from '../job-state.ts'
 import { invalidatePoolFacts } from '../scheduling/pool-scans.ts'
 import type { Turn } from '../turn.ts'
 import { comparesByClass, coordinatorClass } from './comparability.ts'
-import { tellRestrictions } from './restrictions.ts'
+import { readmitDifferingWorkers } from './restrictions.ts'
 
-/** Call after adopting a new tolerance. Undecided results are compared again, and excluded workers come back. */
-export function toleranceChanged(turn: Turn, job: Job): void {
+/** Call after adopting new comparison settings. Undecided results are compared again, and excluded workers come back. */
+export function comparisonChanged(turn: Turn, job: Job): void {
   const { state } = turn
   const { record, live } = job
   // its own two runs may now be equal; what was accepted meanwhile stays unverified
-  if (record.nondeterministic !== undefined) record.nondeterministic = { ...record.nondeterministic, isReplaced: true }
+  if (record.verified === 0) delete record.nondeterministic
+  record.nondeterministic &&= { ...record.nondeterministic, isReplaced: true }
+  delete record.differenceKinds
   for (const chunk of chunksAt(job, new Set([...job.active, ...job.unpaid, ...job.needsAttempt]))) {
     if (chunk.attempts.length === 0) continue
     delete chunk.verdicts
@@ -29,7 +31,7 @@ export function toleranceChanged(turn: Turn, job: Job): void {
   job.nextRoundAt = 0
   invalidatePoolFacts(state, job)
   turn.saveJob(job)
-  for (const { worker } of record.excluded ?? []) tellRestrictions(turn, worker)
+  readmitDifferingWorkers(turn, job)
 }
 
 /** Two reference runs differed only in metadata. The job goes on comparing content, exactly. */
@@ -37,5 +39,11 @@ export function compareContentExactly(turn: Turn, job: Job): void {
   const { record } = job
   adoptSpec(turn, job, { ...record.spec, config: { ...record.spec.config, tolerance: 0 } }, undefined)
   record.ignoresMetadata = true
-  toleranceChanged(turn, job)
+  comparisonChanged(turn, job)
+}
+
+/** Two reference runs differed only in standard error. The job goes on without comparing that stream. */
+export function ignoreStderr(turn: Turn, job: Job): void {
+  adoptSpec(turn, job, { ...job.record.spec, ignoresStderr: true }, undefined)
+  comparisonChanged(turn, job)
 }

@@ -3,6 +3,7 @@ import type { Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import { isVerifiable, machineClassOf } from './comparability.ts'
 import { fixedReplicas } from './policy.ts'
+import { determinismOf } from '../../model/job-comparison.ts'
 
 /**
  * The number of CPUs that a container sees on every machine, if its results are compared. Programs such as x264 choose
@@ -26,7 +27,7 @@ export function machineTraits(
 ): Pick<Attempt, 'machineClass' | 'isUnpinned'> {
   const isContainer = job.needs.platform === 'docker'
   // WebAssembly computes the same everywhere
-  if (!isContainer && job.record.spec.app.manifest.determinism !== 'class') return {}
+  if (!isContainer && determinismOf(job.record.spec) !== 'class') return {}
   const { numericClass, containers } = state.config
   const machine = worker === undefined ? { numericClass, pinsCpus: containers?.pinsCpus } : worker.offer
   const isUnpinned = isContainer && (machine?.pinsCpus !== true || pinnedCpus(state, job) === undefined)

@@ -16,6 +16,7 @@ export function pardon(turn: Turn, peer: string): void {
   if (host !== undefined) turn.saveReputation({ ...withPardon(host), apps: {} })
   for (const job of state.openJobs) {
     job.live.tallies.delete(peer)
+    job.record.struck &&= job.record.struck.filter(({ worker }) => worker !== peer)
     if (job.record.excluded?.some(({ worker }) => worker === peer) !== true) continue
     job.record.excluded = job.record.excluded.filter(({ worker }) => worker !== peer)
     turn.saveJob(job)

@@ -5,30 +5,44 @@ import type { Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { jobEnded } from '../../model/states.ts'
+import { determinismOf } from '../../model/job-comparison.ts'
 
 // Bans and exclusions, as the scheduler, the operator and the worker see them. An exclusion is no penalty: it keeps a
 // machine from work for which it would not be paid.
 
 /** An exclusion lapses when anything changes that could have caused it. */
 export function exclusionTerms({ record: { user, spec }, appClass, needs }: Job): string {
-  return JSON.stringify([user, appClass, spec.config.tolerance, spec.config.taskTimeout, needs.minMemoryMiB])
+  const terms = [user, appClass, spec.config.tolerance, spec.config.taskTimeout, needs.minMemoryMiB]
+  return JSON.stringify(determinismOf(spec) === 'class' ? [...terms, 'class'] : terms)
 }
 
 export function exclusionFrom(state: CoordinatorState, job: Job, worker: string, now: number): Reason | undefined {
+  return findExclusion(state, job, worker, now)?.reason
+}
+
+export function findExclusion(state: CoordinatorState, job: Job, worker: string, now: number): Exclusion | undefined {
   const applies = ({ terms, jobId, until }: Exclusion): boolean =>
     (until === undefined ? jobId === job.record.id : until > now) && terms === exclusionTerms(job)
-  return state.reputations.get(worker)?.exclusions?.find(applies)?.reason
+  return state.reputations.get(worker)?.exclusions?.find(applies)
 }
 
 /** True if every connected worker is excluded from the job because its results differ. */
 export function allWorkersDiffer(state: CoordinatorState, job: Job): boolean {
-  if (job.record.excluded === undefined) return false
   let hasWorkers = false
   for (const { peer, connected } of state.workers.values()) {
-    if (connected && exclusionFrom(state, job, peer, Infinity)?.code !== 'RESULTS_DIFFER') return false
+    if (connected && exclusionFrom(state, job, peer, job.record.startedAt)?.code !== 'RESULTS_DIFFER') return false
     hasWorkers ||= connected
   }
   return hasWorkers
+}
+
+/** The job's rules have changed, so the results of the workers that it excluded may now agree. */
+export function readmitDifferingWorkers(turn: Turn, { record }: Job): void {
+  const hasLapsed = ({ jobId, reason: { code } }: Exclusion): boolean =>
+    jobId === record.id && code === 'RESULTS_DIFFER'
+  for (const reputation of [...turn.state.reputations.values()].filter(it => it.exclusions?.some(hasLapsed)))
+    turn.saveReputation({ ...reputation, exclusions: reputation.exclusions?.filter(it => !hasLapsed(it)) })
+  for (const peer of turn.state.workers.keys()) tellRestrictions(turn, peer)
 }
 
 export function restrictionsOf(state: CoordinatorState, worker: string, now: number): readonly Restriction[] {

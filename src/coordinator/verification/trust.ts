@@ -15,6 +15,7 @@ import { type Attempt, countedValue } from '../attempt.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 import { isGuest } from './comparability.ts'
+import { reason } from '../../model/reasons.ts'
 
 export function reputationOf(state: CoordinatorState, worker: string): WorkerReputation {
   return state.reputations.get(worker) ?? newWorkerReputation(worker)
@@ -42,6 +43,13 @@ export function accuserIn({ config }: CoordinatorState, { record: { user, spec }
 /** True while a strike counts against a worker in this job. */
 export function isStruck(state: CoordinatorState, { record }: Job, worker: string, now: number): boolean {
   return worker !== state.self && isStruckFor(reputationOf(state, worker), now, record.user)
+}
+
+export const DISTRUSTED = reason('DISTRUSTED', "the job's owner does not want its results")
+
+/** True if the job's owner has named the worker with `--distrust`. */
+export function isDistrusted({ record }: Job, worker: string): boolean {
+  return record.spec.config.distrust?.includes(worker) === true
 }
 
 /**

@@ -1,20 +1,11 @@
 import { Value } from '@sinclair/typebox/value'
 import { posix } from 'node:path'
 import { pathPattern } from '../../fs/path-pattern.ts'
-import { type Manifest, usesBuiltinComparator } from '../../model/block.ts'
-import {
-  type CompareRule,
-  type CompareRules,
-  CompareRulesSchema,
-  type CompareSettings
-} from '../../model/comparison.ts'
-import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import type { Manifest } from '../../model/block.ts'
+import { type CompareRule, CompareRulesSchema, type CompareSettings } from '../../model/comparison.ts'
+import { asNightshiftError, errorMessage, NightshiftError } from '../../model/errors.ts'
 import { hasShell } from './through.ts'
-
-/** A manifest's rules apply only where it selects the built-in comparator. */
-export function compareRulesOf(manifest: Manifest): CompareRules {
-  return usesBuiltinComparator(manifest) ? ((manifest.compare ?? {}) as CompareRules) : {}
-}
+import { type ComparedSpec, compareRulesOf, compareSettingsOf, ignoresFiles } from '../../model/job-comparison.ts'
 
 /**
  * Returns the rule for a result file. A glob without a slash matches the file's name in any directory. Where several
@@ -47,11 +38,10 @@ export function psnrOf(tolerance: number): number {
   return -20 * Math.log10(tolerance)
 }
 
-/** Whether an app leaves this result file out of verification, and so out of its output. */
-export function ignoredFileTest(manifest: Manifest): (path: string) => boolean {
-  const rules = compareRulesOf(manifest)
-  if (!Object.values(rules).some(({ ignore }) => ignore === true)) return () => false
-  const ruleOf = ruleFinder({ rules })
+/** Whether a result file is left out of verification, and so out of the output. */
+export function ignoredFileTest(spec: ComparedSpec): (path: string) => boolean {
+  if (!ignoresFiles(spec)) return () => false
+  const ruleOf = ruleFinder(compareSettingsOf(spec))
   return path => ruleOf(path).ignore === true
 }
 
@@ -70,5 +60,16 @@ export function checkCompareRules(manifest: Manifest): void {
       `"compare" of ${manifest.name} is invalid: ${errorMessage(error)}`,
       { remedy: 'write it like {"*.csv": {"tolerance": 1e-4}, "*.mp4": {"psnr": 30}, "*.log": {"ignore": true}}' }
     )
+  }
+}
+
+/** @throws NS_E_CONFIG if the rules that a job adds to those of its app cannot be applied */
+export function checkJobRules({ app, config: { compare } }: ComparedSpec): void {
+  if (compare === undefined) return
+  try {
+    checkCompareRules({ ...app.manifest, determinism: 'fuzzy', comparator: undefined, compare })
+  } catch (error) {
+    const { message, remedy } = asNightshiftError(error)
+    throw new NightshiftError('NS_E_CONFIG', message, { remedy })
   }
 }

@@ -67,6 +67,7 @@ export const COORDINATOR_SCHEMAS = {
   own: object({ since: number }),
   ephemeral: object({ token: optional(text) }),
   dismissed: object({ since: number }),
+  vouched: object({ since: number }),
   contributor: text,
   machine: object({ name: text, seenAt: number }),
   incident: object({

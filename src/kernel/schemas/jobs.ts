@@ -57,6 +57,12 @@ const difference = optional(
   })
 )
 
+const comparisonSettings = {
+  tolerance: optional(number),
+  compare: optional(opaque),
+  determinism: optional(oneOf('bitwise', 'class', 'fuzzy'))
+}
+
 const job = object({
   id: text,
   user: text,
@@ -123,6 +129,23 @@ const job = object({
   nondeterministic: optional(object({ chunk: number, isReplaced: flag })),
   ignoresMetadata: flag,
   differences: optional(list(object({ chunk: number, machines: list(text), first: difference, largest: difference }))),
+  differenceKinds: optional(
+    list(
+      object({
+        glob: text,
+        name: text,
+        sightings: list(object({ suspects: list(text), size: number, rule: optional(opaque) })),
+        isRepeat: flag,
+        missing: optional(oneOf('ffmpeg', 'tables'))
+      })
+    )
+  ),
+  largestAccepted: optional(
+    object({ file: text, place: text, expected: text, actual: text, size: number, psnr: optional(number) })
+  ),
+  unverifiedParts: optional(list(text)),
+  struck: optional(list(object({ worker: text, text }))),
+  reusedFromDismissed: optional(list(text)),
   excluded: optional(list(object({ worker: text, terms: text, text }))),
   coverage: optional(object({ compared: number, trusted: number, proven: number, unverified: number })),
   samples: optional(list(object({ size: number, audited: number, batches: number }))),
@@ -158,7 +181,8 @@ const spec = object({
     retries: number,
     replicas: optional(number),
     confidence: number,
-    tolerance: optional(number),
+    ...comparisonSettings,
+    distrust: optional(list(text)),
     trust: oneOf('open', 'verified', 'private', 'local'),
     allowWasm: boolean,
     allowPartial: boolean,
@@ -171,6 +195,7 @@ const spec = object({
     isolation: oneOf('container', 'namespaces', 'process'),
     isTestJob: boolean
   }),
+  ignoresStderr: flag,
   images,
   earlier: optional(list(object({ app: blockRecord, params: opaque, images }))),
   revisions: optional(
@@ -179,7 +204,7 @@ const spec = object({
         until: number,
         specHash: optional(text),
         taskTimeout: number,
-        tolerance: optional(number),
+        ...comparisonSettings,
         memoryMiB: optional(number),
         allowPartial: boolean
       })
@@ -300,7 +325,7 @@ const chunk = object({
   drawn: peers,
   wasDrawnAmongFew: flag,
   leftOutShare: optional(number),
-  verdicts: optional(dictionary(oneOf('yes', 'no', 'failed', 'near', 'uncertain'))),
+  verdicts: optional(dictionary(oneOf('yes', 'no', 'failed', 'near', 'uncertain', 'stderr'))),
   differences: optional(dictionary(text)),
   coverage: optional(oneOf('compared', 'trusted', 'proven', 'unverified')),
   excluded: peers,

@@ -1,5 +1,7 @@
+import type { JobSettings } from '../../model/job.ts'
+
 /** What a job is and how it runs. */
-export interface JobOptions {
+export interface JobOptions extends Pick<JobSettings, 'compare' | 'determinism' | 'distrust'> {
   readonly app?: string
   readonly partitioner?: string
   readonly assembler?: string

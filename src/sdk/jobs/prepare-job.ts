@@ -23,6 +23,7 @@ import { blockCapabilities, templateCapabilities } from '../approval/capabilitie
 import { uploadBlock } from '../client/uploads.ts'
 import { refersToBlockDir } from './block-name.ts'
 import { localPathsOf } from './local-paths.ts'
+import { COMPARISON_SETTINGS } from '../../model/job-comparison.ts'
 
 /** A job that was read and validated locally, but not uploaded yet. */
 export interface PreparedJob {
@@ -210,7 +211,15 @@ export async function uploadJob(
       ...pick(template?.config ?? {}, ['isTestJob', 'isolation']),
       ...settingsOf(template, options),
       ...(options.memory === undefined ? {} : { memoryMiB: options.memory }),
-      ...pick(options, [...SETTINGS, 'priority', 'tolerance', 'allowWasm', 'allowPartial', 'seed'])
+      ...pick(options, [
+        ...SETTINGS,
+        ...COMPARISON_SETTINGS,
+        'distrust',
+        'priority',
+        'allowWasm',
+        'allowPartial',
+        'seed'
+      ])
     }
   }
   return await buildJob(client, local, {

@@ -25,7 +25,7 @@ import {
   type RunsToCompare,
   tightenedRules
 } from './propose-rules.ts'
-import { compareRulesOf } from '../../data/compare/rules.ts'
+import { compareRulesOf } from '../../model/job-comparison.ts'
 import { type CompareRules, relativeSize } from '../../model/comparison.ts'
 import type { MachineVariant } from './machine-variants.ts'
 import { describeDifference } from '../../model/difference-text.ts'

@@ -1,4 +1,5 @@
-import { compareRulesOf, ruleFinder } from '../../data/compare/rules.ts'
+import { ruleFinder } from '../../data/compare/rules.ts'
+import { compareRulesOf } from '../../model/job-comparison.ts'
 import { type Manifest, usesBuiltinComparator } from '../../model/block.ts'
 import { type CompareRules, DEFAULT_TOLERANCE, type Difference } from '../../model/comparison.ts'
 import { globOf, proposedRule, ruleForNoise, widened } from '../../model/proposed-rules.ts'

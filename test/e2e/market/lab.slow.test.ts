@@ -29,7 +29,7 @@ describe.runIf(hasNetworks && process.arch === 'x64')('a lab whose volunteers ha
     machines = await UserMachines.make()
     await fillImageCache(machines)
     pool = await VolunteerPool.start(machines)
-    await pool.add(['native', 'native', 'nehalem'])
+    await pool.add(['native', 'nehalem', 'nehalem'])
   }, TIMEOUT_MS)
   afterAll(async () => await machines.close())
 

@@ -41,12 +41,12 @@ describe.runIf(hasNetworks && process.arch === 'x64')(
       expect(await machines.output(`nightshift job logs ${job.id}`)).toMatch(/finished at \S+ on 1 CPU/)
     })
 
-    it('tells the forger of its ban, until it is pardoned', async () => {
+    it('tells the forger of its ban or exclusion, until it is pardoned', async () => {
       const codes = async () =>
         (await pool.json<WorkerStatus>('status', FORGER)).coordinators.flatMap(({ restrictions = [] }) =>
           restrictions.map(({ reason }) => reason.code)
         )
-      expect(await codes()).toEqual(['BANNED'])
+      expect((await codes()).join()).toMatch(/^(BANNED|RESULTS_DIFFER)/)
       await pardonForger(pool)
       await expect.poll(codes).toEqual([])
       expect((await pool.workers()).filter(({ banned, strikes }) => banned || strikes > 0)).toEqual([])
@@ -63,8 +63,7 @@ describe.runIf(hasNetworks && process.arch === 'x64')(
         NIGHTSHIFT_TRUSTED_FOLDERS=$PWD/ensemble nightshift job run --detach --app ./ensemble ${SEEDS} --output json`)
         ) as JobView
         const view = async () => await pool.json<JobView>(`job describe ${id}`)
-        const advice = async () =>
-          /nightshift job update \S+ --tolerance 0\.\d+/.exec((await view()).warnings.join())?.[0]
+        const advice = async () => /nightshift job update .*/.exec((await view()).warnings.join('\n'))?.[0]
         await until(async () => (await advice()) !== undefined, 600_000)
         await machines.output(`${await advice()}; nightshift job wait ${id} --timeout 600`)
         expect(await view()).toMatchObject({ state: 'COMPLETED', strikes: 0 })

@@ -19,7 +19,9 @@ export async function runWithForger(
   await writeFile(forged, source.replace(from, to), { mode: 0o755 })
   const before = await pool.earnings()
   const job = await pool.run(app, options).finally(async () => await rm(forged))
-  expect((await pool.workers()).filter(({ strikes }) => strikes > 0).map(({ name }) => name)).toEqual([FORGER])
+  // whether the forger is struck or only excluded depends on the CPUs that are drawn to check it
+  expect((await pool.workers()).filter(({ name, strikes }) => strikes > 0 && name !== FORGER)).toEqual([])
+  expect(job.disputes).toBeGreaterThan(0)
   await vi.waitFor(async () => {
     const paid = (await pool.earnings()).map((earned, i) => earned > (before[i] ?? 0))
     expect(paid).toEqual(pool.names.map(name => name !== FORGER))
@@ -37,5 +39,5 @@ export async function expectHonestDifferences(pool: VolunteerPool, app: string, 
   const { strikes, verification, warnings } = await pool.run(app, `${options} --tolerance 0`)
   expect(new Set(verification.differences?.map(({ largest }) => largest?.severity))).toEqual(new Set(['near']))
   expect(strikes).toBe(0)
-  expect(warnings.join()).toMatch(/--tolerance 0\.\d+/)
+  expect(warnings.join()).toMatch(/results of chunk \d+ differ/)
 }

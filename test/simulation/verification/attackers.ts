@@ -14,7 +14,8 @@ export const ATTACKS = [
   'selective failure',
   'lying auditor',
   'near miss',
-  'invented class'
+  'invented class',
+  'invented CPU'
 ] as const
 export type Attack = (typeof ATTACKS)[number]
 
@@ -62,10 +63,12 @@ export class Attackers {
       // A higher epoch shows that another worker had the chunk first.
       case 'lying auditor':
         return { taskMs, lies: ({ epoch }) => epoch > 1 }
-      // Both imitate an honest difference, which costs no strike.
+      // These imitate an honest difference, which costs no strike.
       case 'near miss':
         return { taskMs, lies: task => this.#agree(task), coalition: 'us', missesNarrowly: true }
+      // The first attacks an app of determinism `class`, and the second a container that promises more.
       case 'invented class':
+      case 'invented CPU':
         return { taskMs, lies: task => this.#agree(task), coalition: 'us', numericClass: 'invented' }
     }
   }

@@ -59,13 +59,13 @@ export interface Outcome {
 
 const UNLIMITED_FUNDS = 100_000n * UNITS_PER_BYC
 
-function expensiveJob(id: string, cores: number, determinism: Manifest['determinism']): JobRecord {
+function expensiveJob(id: string, cores: number, manifest: Partial<Manifest>): JobRecord {
   const config = {
     replicas: undefined,
     taskTimeout: (3 * EXPENSIVE_TASK_MS) / 1000,
     estimate: EXPENSIVE_TASK_MS / 1000
   }
-  return simulatedJob(id, config, UNLIMITED_FUNDS, { determinism, device_requirements: { min_cpu: cores } })
+  return simulatedJob(id, config, UNLIMITED_FUNDS, { ...manifest, device_requirements: { min_cpu: cores } })
 }
 
 /** Simulates one network under the production policy until its job ends. */
@@ -73,7 +73,8 @@ export function runCell(cell: Cell, seed: number): Outcome {
   const { attack, share, workers, chunksEach, proven, coreHours, isNoisy = false, isShort = false } = cell
   const random = new SeededRandom(seed)
   const isExpensive = coreHours !== undefined
-  const platforms = isExpensive ? ['host'] : ['wasm', 'host']
+  const container = attack === 'invented CPU' ? ({ platform: 'docker' } as const) : {}
+  const platforms = isExpensive ? ['host'] : ['wasm', 'docker', 'host']
   const network = new SimulatedNetwork(seed, { unchecked: true, platforms, numericClass: 'usual' })
   const determinism = isNoisy ? 'fuzzy' : attack === 'invented class' ? 'class' : 'bitwise'
   const attackers = new Attackers(attack, network, random)
@@ -81,13 +82,19 @@ export function runCell(cell: Cell, seed: number): Outcome {
   const taskMs = isExpensive ? EXPENSIVE_TASK_MS : attack === 'paid at once' ? LONG_TASK_MS : TASK_MS
   const cores = Math.ceil(((coreHours ?? 0) * 3_600_000) / taskMs)
   const add = (name: string, behaviour: WorkerBehaviour): void =>
-    network.addWorker(name, { numericClass: 'usual', ...behaviour, ...(isExpensive ? { cores, slots: 1 } : {}) })
+    network.addWorker(name, {
+      numericClass: 'usual',
+      ...container,
+      ...behaviour,
+      ...(isExpensive ? { cores, slots: 1 } : {})
+    })
   const names = new Set<string>()
   for (let i = bad; i < workers; i++)
     add(`honest${i}`, {
       taskMs,
       lies: () => random.fraction() < HARDWARE_ERROR,
-      ...(isNoisy ? { bits: `kind ${i % 3}` } : {})
+      ...(isNoisy ? { bits: `kind ${i % 3}` } : {}),
+      ...(isNoisy && 'platform' in container ? { numericClass: `kind ${i % 3}` } : {})
     })
   const enter = (name: string): void => {
     names.add(name)
@@ -99,9 +106,10 @@ export function runCell(cell: Cell, seed: number): Outcome {
   let submittedAt = 0
   const submit = (id: string): void => {
     const job = isExpensive
-      ? expensiveJob(id, cores, determinism)
+      ? expensiveJob(id, cores, { determinism, ...container })
       : simulatedJob(id, { replicas: undefined, taskTimeout: 600 }, proven ? 90_000_000_000n : 900_000_000_000n, {
-          determinism
+          determinism,
+          ...container
         })
     submittedAt = network.now
     if (isShort) {

@@ -7,17 +7,21 @@ import type { JobRecord } from '../../../src/coordinator/job-state.ts'
 import type { Manifest } from '../../../src/model/block.ts'
 import type { WorkerBehaviour } from '../simulated-worker.ts'
 import { findJob } from '../../../src/coordinator/jobs.ts'
+import { sharedAddressAmong } from '../../../src/coordinator/reports/shared-addresses.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const NEXT = 'j-bbbbbbbbbbbbbbbb'
 const FUZZY = { determinism: 'fuzzy' } as const
 const ofKind = (kind: string): WorkerBehaviour => ({ taskMs: 100, slots: 1, bits: kind, numericClass: kind })
 const MIXED = { a: ofKind('new'), b: ofKind('new'), c: ofKind('old'), d: ofKind('older') }
+const CONTAINER = { platform: 'docker' } as const
 const ALIKE = { a: ofKind('new'), b: ofKind('new'), c: ofKind('new') }
 
 function pool(workers: Record<string, WorkerBehaviour>, platforms = ['wasm', 'host']) {
   const net = new SimulatedNetwork(1, { platforms, unchecked: true, bits: 'new', numericClass: 'new' })
-  for (const [name, behaviour] of Object.entries(workers)) net.addWorker(name, { ...behaviour, network: name })
+  const offered = platforms.includes('docker') ? CONTAINER : {}
+  for (const [name, behaviour] of Object.entries(workers))
+    net.addWorker(name, { network: name, ...offered, ...behaviour })
   net.quiet(1000)
   const view = (id = ID) => viewJob(net.coordinator, findJob(net.coordinator, id), net.now)
   const finish = (record: JobRecord, chunks: number) => {
@@ -53,19 +57,20 @@ describe('machines whose bytes differ', () => {
     expect(paid()).toEqual(Object.keys(honest))
   })
 
-  it('leave a job that demands equal bytes without a strike, until it gets the proposed tolerance', async () => {
+  it('leave a job that demands equal bytes without a strike, until it gets the proposed rule', async () => {
     const { net, view, codes, paid } = pool(MIXED)
     const record = jobOf()
     net.submit(record, 400)
     net.run(600_000, () => record.excluded?.length === 2)
     expect(Object.keys(MIXED).map(codes)).toEqual([[], [], ['RESULTS_DIFFER'], ['RESULTS_DIFFER']])
     expect(view().verification.differences?.[0]?.largest).toMatchObject({ expected: '1', actual: '1.000001' })
-    const tolerance = Number(/job update \S+ --tolerance ([\d.]+)/.exec(view().warnings.join())?.[1])
+    expect(view().warnings).toContainEqual(expect.stringMatching(/job update \S+ --determinism fuzzy$/))
     const { task } = findJob(net.coordinator, ID)
-    net.onCoordinator({ kind: 'update', jobId: ID, update: { settings: { tolerance }, task: task?.ref } })
+    net.onCoordinator({ kind: 'update', jobId: ID, update: { settings: FUZZY, task: task?.ref } })
     expect(codes('c')).toEqual([])
     net.run(600_000)
     expect(view()).toMatchObject({ state: 'COMPLETED', strikes: 0, warnings: [] })
+    expect(view().verification.largestAccepted).toMatchObject({ expected: '1', actual: '1.000001' })
     expect(paid()).toEqual(Object.keys(MIXED))
     expect(readReceipt(await receiptOf(net, ID)).statement.confidence.achieved).toBeGreaterThanOrEqual(99)
   })
@@ -74,7 +79,17 @@ describe('machines whose bytes differ', () => {
     const { finish } = pool({ c: MIXED.c, d: MIXED.d })
     const { strikes, warnings } = finish(jobOf(), 20)
     expect(strikes).toBe(0)
-    expect(warnings.join()).toContain('--tolerance 0.0001')
+    expect(warnings.join()).toContain('--determinism fuzzy')
+  })
+
+  it('stay away from the next job of that version, but not from one with other rules', () => {
+    const { net, finish, paid } = pool(MIXED)
+    finish(jobOf(), 100)
+    const before = net.ran.get('c')
+    expect(finish(jobOf({}, NEXT), 20).warnings.join()).toContain(`job describe ${ID}`)
+    expect(net.ran.get('c')).toBe(before)
+    finish(jobOf(FUZZY, 'j-cccccccccccccccc'), 100)
+    expect(paid()).toEqual(Object.keys(MIXED))
   })
 
   it('work on a class app from a small class, as long as their bytes agree', () => {
@@ -88,6 +103,99 @@ describe('machines whose bytes differ', () => {
     proveAll(net)
     expect(finish(jobOf(), 200).strikes).toBe(0)
     expect(net.earned('x')).toBe(0n)
+  })
+})
+
+describe('a strike', () => {
+  const WITH_CONTAINERS = ['docker', 'host']
+  const chaotic = { ...ofKind('old'), bits: 'new', lies: ({ chunk }) => chunk % 5 === 0 } satisfies WorkerBehaviour
+
+  it('needs a witness of the same numeric class, so an older CPU is paid for the results that agree', () => {
+    const { finish, paid, codes } = pool({ ...ALIKE, old: chaotic }, WITH_CONTAINERS)
+    const record = simulatedJob(ID, { replicas: 2 }, 100_000_000_000n, CONTAINER)
+    const { strikes, disputes } = finish(record, 120)
+    expect([strikes, codes('old')]).toEqual([0, []])
+    expect(disputes).toBeGreaterThan(2)
+    expect(paid()).toContain('old')
+  })
+
+  it('is given within a class, and named in the warnings of its job', () => {
+    const { finish, codes } = pool({ ...ALIKE, forger: { ...ofKind('new'), lies: true } }, WITH_CONTAINERS)
+    expect(finish(jobOf(CONTAINER), 40).warnings).toContainEqual(expect.stringMatching(/^forger got a strike.*banned$/))
+    expect(codes('forger')).toEqual(['BANNED'])
+  })
+
+  it('cannot be arranged by a host that claims the class of its victim', () => {
+    const impostor = { ...ofKind('new'), numericClass: 'old' }
+    const { finish } = pool({ ...ALIKE, impostor, old: { ...ofKind('old'), lies: true } }, WITH_CONTAINERS)
+    expect(finish(jobOf(CONTAINER), 60).strikes).toBe(0)
+  })
+
+  it.each([undefined, 2])('is avoided by an invented class, which gains nothing (replicas: %s)', replicas => {
+    const keys = Array.from({ length: 12 }, (_, i) => `x${i}`)
+    const attack = (numericClass: string) => {
+      const { net } = pool(ALIKE, WITH_CONTAINERS)
+      const record = simulatedJob(ID, { replicas }, 100_000_000_000n, CONTAINER)
+      net.submit(record, 150)
+      for (const key of keys) {
+        net.addWorker(key, { ...ofKind(numericClass), ...CONTAINER, taskMs: 1, lies: true, network: 'forger' })
+        net.quiet(500)
+      }
+      net.run(600_000)
+      expect([record.state, net.wrong(ID), keys.filter(key => net.earned(key) > 0n)]).toEqual(['COMPLETED', [], []])
+      return record
+    }
+    const [struck, excused] = [attack('new'), attack('invented')]
+    expect([struck.strikes > 0, excused.strikes]).toEqual([true, 0])
+    expect(excused.referenceRuns).toBeLessThanOrEqual(3 * struck.referenceRuns)
+  })
+})
+
+describe('advice to loosen a check', () => {
+  it("is not given on one host's word, whatever the number of its keys", () => {
+    const forger = { ...ofKind('new'), lies: true, missesNarrowly: true, network: 'forger' }
+    const { finish } = pool({ ...ALIKE, x: forger, y: forger })
+    const { warnings, verification } = finish(jobOf(FUZZY), 60)
+    expect(verification.differences).not.toEqual([])
+    expect(warnings.join()).not.toMatch(/--(compare|determinism|tolerance)/)
+  })
+
+  it('covers what several hosts show, and not the larger difference of one forger', () => {
+    const { finish } = pool({ ...MIXED, x: { ...ofKind('invented'), lies: true } }, ['docker', 'host'])
+    expect(finish(jobOf(CONTAINER), 60).warnings).toContainEqual(expect.stringMatching(/add: --determinism fuzzy$/))
+  })
+})
+
+describe('a distrusted worker', () => {
+  it.each([undefined, 2])('keeps its pay, while its results are computed again (replicas: %s)', async replicas => {
+    const { net, view } = pool({ ...ALIKE, x: ofKind('new') })
+    const record = simulatedJob(ID, { replicas }, 100_000_000_000n, FUZZY)
+    net.submit(record, 300)
+    net.run(600_000, () => record.verified >= 150)
+    net.onCoordinator({ kind: 'update', jobId: ID, update: { settings: { distrust: ['x'] } } })
+    const ran = net.ran.get('x')
+    net.run(600_000)
+    net.quiet(1000)
+    expect(view()).toMatchObject({ state: 'COMPLETED', strikes: 0 })
+    expect(net.ran.get('x')).toBe(ran)
+    expect(net.earned('x')).toBeGreaterThan(0n)
+    const { statement, chunks } = readReceipt(await receiptOf(net, ID))
+    const peersOf = ({ by }: (typeof chunks)[number]) => by.map(({ worker }) => statement.workers[worker]?.peer)
+    expect(chunks.map(peersOf).filter(peers => peers.includes('x') && !peers.includes('coordinator'))).toEqual([])
+    expect(record.checks.revoked).toBeGreaterThan(10)
+  })
+})
+
+describe('workers behind one address', () => {
+  it('leave the checking to the coordinator, until the lab vouches for them', () => {
+    const student = { ...ofKind('new'), network: 'campus' }
+    const { net, finish } = pool({ a: student, b: student, c: student })
+    const shared = () => sharedAddressAmong([...net.coordinator.workers.values()])
+    expect(shared()).toEqual({ hosts: 1, workers: ['a', 'b', 'c'] })
+    expect(finish(jobOf(), 10).referenceRuns).toBeGreaterThanOrEqual(10)
+    for (const peer of ['a', 'b', 'c']) net.onCoordinator({ kind: 'vouch', peer, isVouched: true })
+    expect(shared()).toBeUndefined()
+    expect(finish(jobOf({ entrypoint: 'other.wasm' }, NEXT), 10).referenceRuns).toBeLessThan(5)
   })
 })
 

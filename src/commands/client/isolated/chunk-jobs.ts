@@ -23,9 +23,12 @@ import type { FilledCommand, CommandRequest } from '../types.ts'
 import { type CommandChunk, batchIntoChunks, type IsolatedCommand, mapApp, readParts } from './chunks.ts'
 import { Collector, boundedReason } from './collector.ts'
 import { followChunks, hasHash, type OnChunk } from './follow-chunks.ts'
-import { imageOf, mapManifest } from './manifest.ts'
+import { comparesResults, imageOf, mapManifest } from './manifest.ts'
 import { changedDefaults } from '../../../util/changed-defaults.ts'
-import { describeCoverage } from '../../../model/coverage.ts'
+import { checkRows } from '../../../model/coverage.ts'
+import { COMPARISON_SETTINGS } from '../../../model/job-comparison.ts'
+import { WarningFilter } from '../../../sdk/client/warning-filter.ts'
+import { pick } from '../../../util/pick.ts'
 
 /** Commands per slot that run alone first, to measure how long one takes. */
 const TRIALS_PER_SLOT = 2
@@ -258,7 +261,8 @@ export class ChunkJobs<C extends FilledCommand> {
       taskTimeout: CHUNK_TIMEOUT_S,
       priority: request.priority,
       budget: request.budget,
-      tolerance: allowsUntrustedWorkers(request) ? request.tolerance : undefined,
+      ...(comparesResults(request) ? pick(request, [...COMPARISON_SETTINGS, 'replicas']) : {}),
+      distrust: request.distrust,
       parallel: request.jobs
     }
     await requestWithReconnect(this.#following, async connected => {
@@ -307,15 +311,17 @@ export class ChunkJobs<C extends FilledCommand> {
           for (const task of tasks)
             this.#collector.problems.set(task, 'the worker of another command wrote among its files')
       })
+    const warnings = new WarningFilter()
     const end = await followChunks(job, this.#following, take, view => {
+      for (const text of warnings.urgent(view)) events.onNotice?.(text)
       if (view.chunks.active + view.chunks.done > 0) onBegin?.()
       events.onStatus?.({ jobId: job.job, waiting: view.state === 'STALLED' ? view.reason?.text : undefined })
     })
     await logs
-    const { coverage } = end.verification
-    if (allowsUntrustedWorkers(end.verification) && coverage !== undefined)
-      for (const text of [...end.warnings, `checked: ${describeCoverage(coverage, end.chunks.done)}`])
-        events.onNotice?.(text)
+    if (allowsUntrustedWorkers(end.verification)) {
+      for (const text of warnings.remaining(end)) events.onNotice?.(text)
+      for (const [label, text] of checkRows(end.verification, end.chunks.done)) events.onNotice?.(`${label}: ${text}`)
+    }
     this.#session.lost = [...this.#session.lost, ...(end.lost ?? [])]
     this.#running.delete(job.job)
     context.journal.noteJob({ over: job.job })

@@ -29,8 +29,13 @@ export function mapManifest(request: Request): Manifest {
       ...(network === false ? {} : { network: 'egress' })
     },
     device_requirements: { min_cpu: cores, min_memory: memoryGiB, ...(gpus === 0 ? {} : { gpu: gpus }) },
-    determinism: allowsUntrustedWorkers(request) ? (gpus === 0 ? 'bitwise' : 'class') : 'none'
+    determinism: comparesResults(request) ? (gpus === 0 ? 'bitwise' : 'class') : 'none',
+    runs_commands: true
   }
+}
+
+export function comparesResults(request: CommandRunOptions): boolean {
+  return allowsUntrustedWorkers(request) && request.determinism !== 'none'
 }
 
 /** `image` is a name, or a directory with a recipe. No image name begins like a path. */

@@ -131,6 +131,8 @@ run() {
     try=$((try + 1))
     cd "$app" && chmod -R u+rwX "$work" && rm -rf "$work" || exit 1
   done
+  # Another machine may have the instruction, the memory or the speed that this one lacks.
+  if [ "$code" -gt 128 ] || { [ -n "$limit" ] && [ "$code" -eq 124 ]; }; then : >"$meta/killed"; fi
   step=clean
   files
   cd "$app" && mv "$work" "$meta/$index" || exit 1

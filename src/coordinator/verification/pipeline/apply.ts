@@ -36,10 +36,11 @@ import { revokeResult } from './unpaid-results.ts'
 import { chargeHost, demoteWorker, giveUpChunk, rejectAndStrike, rejectWrongResult } from './strikes.ts'
 import { isAuthoritative } from '../attempt-policy.ts'
 import { dropCheckpoint } from '../../checkpoints.ts'
-import { compareContentExactly } from '../comparison.ts'
+import { compareContentExactly, ignoreStderr } from '../comparison.ts'
 import { countCoverage } from './coverage.ts'
 import { creditWorker } from './passes.ts'
 import { noteRunnable } from './exclusions.ts'
+import { ignoresFiles } from '../../../model/job-comparison.ts'
 
 type PlanOf<K extends Plan['kind']> = Extract<Plan, { kind: K }>
 
@@ -71,6 +72,9 @@ function applyPlan(turn: Turn, job: Job, chunk: Chunk, plan: Plan): boolean {
       return true
     case 'compare-content':
       compareContentExactly(turn, job)
+      return true
+    case 'ignore-stderr':
+      ignoreStderr(turn, job)
       return true
     case 'ask-for-reveals':
       askForReveals(turn, job, chunk)
@@ -226,7 +230,7 @@ function finalizeChunk(turn: Turn, job: Job, chunk: Chunk): void {
   if (hasResultChecker(job) || chunk.verdicts !== undefined)
     turn.effect({ kind: 'accept-files', files: winners.flatMap(({ result }) => result.files ?? []) })
   const delivered = winners.find(({ result }) => result.value === chunk.value)
-  if (delivered !== undefined && record.spec.app.manifest.compare !== undefined)
+  if (delivered !== undefined && ignoresFiles(record.spec))
     turn.effect({
       kind: 'log-ignored-files',
       attempt: idOf({ job, chunk, attempt: delivered }),

@@ -55,7 +55,7 @@ import {
   weighVotes
 } from '../collusion/votes.ts'
 import { attemptPolicy, isAuthoritative } from '../attempt-policy.ts'
-import { type Excuse, excuseFor } from './honest-differences.ts'
+import { type Excuse, excuseFor, wasKilled } from './honest-differences.ts'
 
 /** The next step for a chunk. `decideChunk` finds it and changes nothing; `applyPlan` carries it out. */
 export type Plan =
@@ -65,6 +65,8 @@ export type Plan =
   | { readonly kind: 'check-results' }
   /** two reference runs differ only in metadata */
   | { readonly kind: 'compare-content' }
+  /** they differ only in standard error */
+  | { readonly kind: 'ignore-stderr' }
   /** equivalences changed: each result now counts as the paired value */
   | { readonly kind: 'note-equal'; readonly results: readonly (readonly [RevealedAttempt, string | undefined])[] }
   | { readonly kind: 'ask-for-reveals' }
@@ -105,7 +107,7 @@ interface WrongResult {
 }
 
 /** Who is to blame for a result that differs from the accepted one. */
-export type Blame = 'worker' | 'own-machine' | 'app' | 'nondeterminism' | 'result-checker' | 'none' | Excuse
+export type Blame = 'worker' | 'own-machine' | 'app' | 'nondeterminism' | 'result-checker' | 'none' | 'unclear' | Excuse
 
 /** Compares a chunk's revealed results. */
 export function decideChunk(state: CoordinatorState, job: Job, chunk: Chunk, now: number): Plan {
@@ -301,12 +303,15 @@ export function decideAuditedResult(
  * gave, the app's results may depend on the machine.
  */
 function acceptValue(state: CoordinatorState, job: Job, chunk: Chunk, value: string, now: number): Plan {
+  if (needsTrustedCrash(state, job, chunk, value))
+    return chunk.audit === 'trusted' ? { kind: 'wait', for: 'run' } : { kind: 'run-reference' }
   const compared = attemptsIn(chunk, 'REVEALED')
   const reference = referenceResult(state, chunk)
   const repeat = reference === undefined ? undefined : repeatOf(chunk, reference)
   if (reference !== undefined && repeat?.state === 'REVEALED') {
-    if (comparesBytes(job) && verdictAbout(job, chunk, repeat, reference.result.value) === 'yes')
-      return { kind: 'compare-content' }
+    const verdict = verdictAbout(job, chunk, repeat, reference.result.value)
+    if (verdict === 'yes' && comparesBytes(job)) return { kind: 'compare-content' }
+    if (verdict === 'stderr' && job.record.spec.ignoresStderr !== true) return { kind: 'ignore-stderr' }
     return { kind: 'end-repeat', repeat, differs: contradictsReference(job, chunk, repeat, reference) }
   }
   if (repeat?.state === 'RUNNING' || isRepeatDue(state, job, chunk)) return { kind: 'wait', for: 'run' }
@@ -326,6 +331,17 @@ function acceptValue(state: CoordinatorState, job: Job, chunk: Chunk, value: str
   }))
   const risk = riskOf(state, job, without(revealedAttempts(chunk), wrong), value, now)
   return { kind: 'accept', value, risk, wrong, comparisons, disagreements }
+}
+
+/** Machines that lack the same instruction crash alike, so their agreement does not show that the command is at fault. */
+function needsTrustedCrash(state: CoordinatorState, job: Job, chunk: Chunk, value: string): boolean {
+  const holders = holdersOf(chunk, value)
+  return (
+    holders.some(attempt => wasKilled(job, attempt)) &&
+    !holders.some(isAuthoritative) &&
+    canRunReference(state, job, chunkNumericClass(chunk)) &&
+    referenceFailures(state, chunk) === 0
+  )
 }
 
 function faultOf(

@@ -1,26 +1,43 @@
-import {
-  type Comparison,
-  DEFAULT_TOLERANCE,
-  type Difference,
-  type Dispute,
-  INSTALL_COMMANDS,
-  proposedTolerance,
-  relativeSize
-} from '../../../model/comparison.ts'
-import { holdersOf, type RevealedAttempt } from '../../attempt.ts'
-import type { AttemptContext, Chunk, Job, JobRecord } from '../../job-state.ts'
+import type { Verdict } from '../../../model/block.ts'
+import { commandFileName, isWrittenByCommand, runsCommands, STDERR } from '../../../model/command-results.ts'
+import { type Comparison, type Difference, type Dispute, largerAccepted } from '../../../model/comparison.ts'
+import { describeDifference } from '../../../model/difference-text.ts'
+import { inOneLine } from '../../../protocol/codec.ts'
+import { agreedFiles, holdersOf, hostOf, isReferenceRun, type RevealedAttempt } from '../../attempt.ts'
+import type { AttemptContext, Chunk, Job } from '../../job-state.ts'
 import type { CoordinatorState } from '../../state.ts'
 import type { Turn } from '../../turn.ts'
+import { isAuthoritative } from '../attempt-policy.ts'
+import { type ComparedPair, withSightings } from './advice.ts'
+import { wasKilled } from './honest-differences.ts'
 import { verdictKey } from './result-groups.ts'
-import { inOneLine } from '../../../protocol/codec.ts'
-import { jobEnded } from '../../../model/states.ts'
-import { describeDifference } from '../../../model/difference-text.ts'
+import { LINE_FILTERS } from '../../../model/through-commands.ts'
 
 // What the built-in comparator found, kept for the job's owner and for the worker whose result is rejected.
 
-/** Both lists are part of records that are rewritten often. */
+/** These lists are part of records that are rewritten often. */
 const MAX_LISTED_DISPUTES = 10
 const MAX_CHUNK_DIFFERENCES = 8
+const MAX_UNVERIFIED_PARTS = 3
+
+/** Softens a verdict where the comparator's view of two files proves nothing about a worker. */
+export function verdictFor(
+  job: Job,
+  chunk: Chunk,
+  [baseline = '']: readonly string[],
+  { largest }: Comparison,
+  verdict: Verdict
+): Verdict {
+  if (largest.length === 0) return verdict
+  const inResults = largest.filter(({ file }) => displayName(job, file) !== STDERR)
+  if (inResults.length === 0) return 'stderr'
+  // a date in a comment or header may change more slowly than the coordinator repeats its run
+  const [decisive] = inResults.filter(({ format = '' }) => !Object.hasOwn(LINE_FILTERS, format))
+  if (decisive === undefined) return 'near'
+  // an untrusted baseline may lose the vote, and then the unreadable file is the accepted one
+  if (decisive.unreadable !== undefined && !holdersOf(chunk, baseline).some(isAuthoritative)) return 'uncertain'
+  return decisive.severity === 'different' ? 'no' : decisive.severity
+}
 
 export function recordDifference(
   turn: Turn,
@@ -29,25 +46,64 @@ export function recordDifference(
   values: readonly string[],
   found: Comparison
 ): void {
-  const [first, largest] = [found.first, found.largest[0]].map(difference => difference && inertDifference(difference))
+  const { record } = job
+  const all = found.largest.map(difference => displayed(job, difference))
+  const [largest] = all
   if (Object.keys(chunk.differences ?? {}).length < MAX_CHUNK_DIFFERENCES)
     chunk.differences = { ...chunk.differences, [verdictKey(values)]: describeDifference(largest) }
-  const machines = values.map(value => machineNameOf(turn.state, holdersOf(chunk, value).at(-1)?.worker ?? ''))
+  const holders = values.map(value => holdersOf(chunk, value))
+  // what a killed command left behind says nothing about how results should be compared
+  if (holders.flat().some(attempt => wasKilled(job, attempt))) return
+  const machines = holders.map(attempts => machineNameOf(turn.state, attempts.at(-1)?.worker ?? ''))
+  const first = found.first && displayed(job, found.first)
   const dispute: Dispute = { chunk: chunk.index, machines, ...(largest === undefined ? {} : { first, largest }) }
-  job.record.differences = [...(job.record.differences ?? []), dispute].slice(-MAX_LISTED_DISPUTES)
+  record.differences = [...(record.differences ?? []), dispute].slice(-MAX_LISTED_DISPUTES)
+  // a result that was withdrawn meanwhile has no host that could be suspected
+  if (holders.every(attempts => attempts.length > 0))
+    record.differenceKinds = withSightings(record.differenceKinds ?? [], all, pairOf(job, holders))
+  turn.saveJob(job)
+}
+
+function pairOf(job: Job, holders: readonly (readonly RevealedAttempt[])[]): ComparedPair {
+  const soleHosts = holders.flatMap(attempts => {
+    const hosts = new Set(attempts.map(hostOf))
+    return hosts.size === 1 && !attempts.some(isAuthoritative) ? [...hosts] : []
+  })
+  const isMap = runsCommands(job.record.spec.app.manifest)
+  // a file that only one of the two has is no reason to ignore another
+  const [paths = [], otherPaths = []] = holders.map(attempts => (agreedFiles(attempts) ?? []).map(({ path }) => path))
+  const others = new Set(otherPaths)
+  return {
+    suspects: [...new Set(soleHosts)].sort(),
+    isRepeat: holders.every(attempts => attempts.some(isReferenceRun)),
+    files: paths.filter(path => others.has(path) && (!isMap || isWrittenByCommand(path)))
+  }
+}
+
+/** Two results counted as equal, although their bytes differ. */
+export function recordAgreement(turn: Turn, job: Job, { accepted, unverified = [] }: Comparison): void {
+  const { record } = job
+  const largest = largerAccepted(record.largestAccepted, accepted && displayed(job, accepted))
+  if (largest !== undefined) record.largestAccepted = largest
+  const parts = new Set([...(record.unverifiedParts ?? []), ...unverified.map(part => displayName(job, part))])
+  if (parts.size > 0) record.unverifiedParts = [...parts].slice(0, MAX_UNVERIFIED_PARTS)
   turn.saveJob(job)
 }
 
 /** The texts come from untrusted files. */
-function inertDifference(difference: Difference): Difference {
-  const { file, place, expected, actual } = difference
+function displayed<T extends Pick<Difference, 'file' | 'place' | 'expected' | 'actual'>>(job: Job, found: T): T {
+  const { file, place, expected, actual } = found
   return {
-    ...difference,
-    file: inOneLine(file),
+    ...found,
+    file: displayName(job, file),
     place: inOneLine(place),
     expected: inOneLine(expected),
     actual: inOneLine(actual)
   }
+}
+
+function displayName({ record }: Job, path: string): string {
+  return inOneLine(runsCommands(record.spec.app.manifest) ? commandFileName(path) : path)
 }
 
 /** Names can be spoofed or repeated, so the end of the peer id follows. */
@@ -61,35 +117,4 @@ export function differenceOf(
   accepted: string
 ): string | undefined {
   return chunk.differences?.[verdictKey([accepted, attempt.result.value])]
-}
-
-/** Shows a difference that the job's settings do not accept, with what would get the job through. */
-export function differenceAdvice({ id, state, differences = [], spec }: JobRecord): string | undefined {
-  const needed = ({ largest }: Dispute): number => proposedTolerance(largest) ?? Infinity
-  const open = differences.filter(dispute => needed(dispute) > (spec.config.tolerance ?? -1))
-  // a tolerance for the honest machines must not be widened to let a forgery through
-  const near = open.filter(({ largest }) => largest?.severity !== 'different')
-  const [dispute] = (near.length > 0 ? near : open).toSorted((a, b) => needed(b) - needed(a) || 0)
-  if (dispute === undefined) return undefined
-  const { chunk, machines, largest } = dispute
-  const seen = `results of chunk ${chunk} differ between ${machines.join(' and ')}: ${describeDifference(largest)}`
-  const command = state === 'COMPLETED' ? undefined : `nightshift job ${jobEnded(state) ? 'retry' : 'update'} ${id}`
-  const accept = (tolerance: number): string =>
-    command === undefined
-      ? `submit the next job with --tolerance ${tolerance}`
-      : `run "${command} --tolerance ${tolerance}"`
-  if (largest?.missing !== undefined)
-    return (
-      `${seen}. To compare such files by content, run "${INSTALL_COMMANDS[largest.missing]}" on the coordinator, ` +
-      `then ${accept(2 * (spec.config.tolerance || DEFAULT_TOLERANCE))}`
-    )
-  const tolerance = proposedTolerance(largest)
-  const when = (largest?.severity ?? 'near') === 'near' ? 'To accept such differences' : 'Only if both are right'
-  if (tolerance !== undefined) return `${seen}. ${when}, ${accept(tolerance)}`
-  if (largest === undefined || largest.file === '') return seen
-  if (largest.severity === 'uncertain')
-    return `${seen}. If the CPU causes that, set "determinism": "class" in manifest.json`
-  if (relativeSize(largest) < Infinity) return seen
-  const rule = JSON.stringify({ [largest.file]: { ignore: true } })
-  return `${seen}. If that file is a log, set "determinism": "fuzzy" and "compare": ${rule} in manifest.json`
 }

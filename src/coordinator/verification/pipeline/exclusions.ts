@@ -20,20 +20,40 @@ const MAX_LISTED_EXCLUSIONS = 8
 /** Its owner may repair the machine. */
 const APP_EXCLUSION_MS = 24 * 3600_000
 
+/** As long as passes are remembered. A change of the app or its rules ends it sooner. */
+const DIFFERENCE_EXCLUSION_MS = 30 * 24 * 3600_000
+
 const RESULTS_DIFFER = reason(
   'RESULTS_DIFFER',
-  "its results differ from those of other machines. That is no strike: the job's owner can allow it with --tolerance"
+  "most of its results differ from those of other machines. That is no strike, and ends when the app's rules change"
 )
 
-/** Excludes a worker whose next results would be rejected too. */
-export function noteDifference(turn: Turn, { job, attempt: { worker } }: AttemptContext, excuse: Excuse): void {
+/** Counts a rejected result. Returns true if that excludes the worker, whose next results would be rejected too. */
+export function noteDifference(turn: Turn, { job, attempt: { worker } }: AttemptContext, excuse: Excuse): boolean {
   const tally = tallyOf(job, worker)
   tally.differed++
   // a guest that mostly differs returns to its own class instead
-  if (excuse === 'numeric-class' && comparesByClass(job)) invalidatePoolFacts(turn.state, job)
-  else if (excuse === 'near-miss' || excuse === 'machine' || mostlyDiffers(tally))
-    excludeWorker(turn, job, worker, RESULTS_DIFFER)
+  if (excuse === 'numeric-class' && comparesByClass(job)) {
+    invalidatePoolFacts(turn.state, job)
+    return false
+  }
+  if (mostlyDiffers(tally)) excludeWorker(turn, job, worker, RESULTS_DIFFER, turn.now + DIFFERENCE_EXCLUSION_MS)
+  return mostlyDiffers(tally)
 }
+
+/** Like `noteDifference`, for a result with a killed command. The accepted result shows that the chunk can run. */
+export function noteKilledCommand(turn: Turn, { job, attempt: { worker } }: AttemptContext): boolean {
+  const tally = tallyOf(job, worker)
+  tally.failed++
+  const mostlyKilled = mostlyDiffers({ ...tally, differed: tally.differed + tally.failed })
+  if (mostlyKilled) excludeWorker(turn, job, worker, MOSTLY_KILLED)
+  return mostlyKilled
+}
+
+const MOSTLY_KILLED = reason(
+  'APP_FAILS_HERE',
+  'a signal or the timeout ended most of its commands, while other machines run them'
+)
 
 export function noteAppFailure(turn: Turn, { job, attempt: { worker } }: AttemptContext): void {
   tallyOf(job, worker).failed++
@@ -79,7 +99,7 @@ function excludeIfAlone(turn: Turn, job: Job, worker: string): void {
 /** @param until set if it covers the user's other jobs of this app too */
 function excludeWorker(turn: Turn, job: Job, worker: string, why: Reason, until?: number): void {
   const { state, now } = turn
-  const { record, live } = job
+  const { record } = job
   if (exclusionFrom(state, job, worker, now) !== undefined) return
   const exclusion = {
     jobId: record.id,
@@ -96,15 +116,21 @@ function excludeWorker(turn: Turn, job: Job, worker: string, why: Reason, until?
   record.excluded = [...(record.excluded ?? []), notice].slice(-MAX_LISTED_EXCLUSIONS)
   turn.saveJob(job)
   turn.warn(`worker excluded: ${why.text}`, { worker, job: record.id })
+  dropFromJob(turn, job, worker, why)
+  tellRestrictions(turn, worker)
+}
+
+/** Takes a worker's awards and running attempts in one job. */
+export function dropFromJob(turn: Turn, job: Job, worker: string, why: Reason): void {
+  const { live } = job
   live.awards.delete(worker)
   live.extraAwards.delete(worker)
   live.invitations.delete(worker)
   if (live.round !== undefined) removeBidder(live.round, worker)
-  recordExclusionReason(state, job, worker, [why])
+  recordExclusionReason(turn.state, job, worker, [why])
   // finished runs stay, so that none escapes its audit
   for (const chunk of chunksAt(job, job.active))
     for (const attempt of attemptsIn(chunk, 'LEASED', 'RUNNING'))
       if (attempt.worker === worker)
         endAttempt(turn, { job, chunk, attempt }, 'RECALLED', reason('SUPERSEDED', why.text))
-  tellRestrictions(turn, worker)
 }

@@ -1,43 +1,64 @@
-import { countedValue, type RevealedAttempt, revealedAttempts } from '../../attempt.ts'
+import { hasKilledCommand, runsCommands } from '../../../model/command-results.ts'
+import { determinismOf } from '../../../model/job-comparison.ts'
+import { countedValue, hostOf, type RevealedAttempt, revealedAttempts } from '../../attempt.ts'
 import type { AttemptContext, Job } from '../../job-state.ts'
 import type { CoordinatorState } from '../../state.ts'
 import { isAuthoritative } from '../attempt-policy.ts'
-import { comparesContent, hasComparator } from '../comparability.ts'
+import { maxColluders } from '../collusion/unable-hosts.ts'
+import { demandsEqualContent, hasComparator } from '../comparability.ts'
 import { hasOwnChecker, verdictAbout } from './checker-verdicts.ts'
 
 /**
  * An honest explanation for a result that differs from the accepted one. It spares the worker a strike, but the result
  * is rejected and the host loses its trust all the same: an attacker can fake any of these.
  *
- * - `near-miss`: it is close, in a job that demands identical results
- * - `outlier`: it is just outside the job's tolerance
- * - `numeric-class`: the app promises equal bytes only within a class
- * - `machine`: the machines differ, in a way that the comparator cannot judge
- * - `unclear`: the two were never compared
+ * - `killed`: a signal or the timeout ended a command in one of the two runs
+ * - `numeric-class`: no run on a machine like its own contradicts it
+ * - `near-miss`: it is close, or differs only in standard error
+ * - `not-understood`: the comparator could not read the files, and the app does not promise equal bytes
  */
-export type Excuse = 'near-miss' | 'outlier' | 'numeric-class' | 'machine' | 'unclear'
+export const EXCUSES = ['killed', 'numeric-class', 'near-miss', 'not-understood'] as const
+export type Excuse = (typeof EXCUSES)[number]
 
+/** Returns `unclear` if the two results were never compared, and undefined if the difference deserves a strike. */
 export function excuseFor(
   state: CoordinatorState,
-  { job, chunk, attempt }: AttemptContext<RevealedAttempt>,
+  found: AttemptContext<RevealedAttempt>,
   accepted: string
-): Excuse | undefined {
-  if (hasOwnChecker(job)) return undefined
+): Excuse | 'unclear' | undefined {
+  const { job, chunk, attempt } = found
   const supporters = revealedAttempts(chunk).filter(other => countedValue(other) === accepted)
-  const witnesses = supporters.some(isAuthoritative) ? supporters.filter(isAuthoritative) : supporters
-  const spansClasses = witnesses.some(other => classOf(other) !== classOf(attempt))
-  if (spansClasses && job.record.spec.app.manifest.determinism === 'class') return 'numeric-class'
+  if ([attempt, ...supporters].some(run => wasKilled(job, run))) return 'killed'
+  if (hasOwnChecker(job)) return undefined
+  const isAlike = hasLikeWitness(state, found, supporters)
+  if (!isAlike && determinismOf(job.record.spec) === 'class') return 'numeric-class'
   const verdict = verdictAbout(job, chunk, attempt, accepted)
-  if (verdict === 'near' || verdict === 'yes') return hasTolerance(job) ? 'outlier' : 'near-miss'
-  const sawOtherCpus = attempt.isUnpinned === true || witnesses.every(({ isUnpinned }) => isUnpinned)
-  if (sawOtherCpus || (verdict === 'uncertain' && spansClasses)) return 'machine'
-  return verdict === 'no' || verdict === 'uncertain' || !hasComparator(state) ? undefined : 'unclear'
+  if (verdict === 'near' || verdict === 'yes' || verdict === 'stderr') return 'near-miss'
+  if (!isAlike) return 'numeric-class'
+  if (verdict === 'uncertain') return demandsEqualContent(job) ? undefined : 'not-understood'
+  return verdict === 'no' || !hasComparator(state) ? undefined : 'unclear'
+}
+
+/** A result of `map` reports the exit status of each command, so a crash is part of it. */
+export function wasKilled({ record }: Job, { result }: RevealedAttempt): boolean {
+  return runsCommands(record.spec.app.manifest) && hasKilledCommand(result.files ?? [])
+}
+
+/**
+ * True if a machine of the worker's own kind gave the accepted result. A coalition could claim the worker's class and
+ * compute on another CPU, so its word is not enough.
+ */
+function hasLikeWitness(
+  state: CoordinatorState,
+  { job, chunk, attempt }: AttemptContext<RevealedAttempt>,
+  supporters: readonly RevealedAttempt[]
+): boolean {
+  if (attempt.isUnpinned === true) return false
+  const alike = supporters.filter(other => classOf(other) === classOf(attempt) && other.isUnpinned !== true)
+  if (alike.length === supporters.length || alike.some(isAuthoritative)) return true
+  return new Set(alike.map(hostOf)).size > Math.max(1, maxColluders(state, job, chunk))
 }
 
 function classOf({ machineClass, numericClass }: RevealedAttempt): string | undefined {
   return machineClass ?? numericClass
-}
-
-function hasTolerance(job: Job): boolean {
-  return comparesContent(job) && job.record.spec.config.tolerance !== 0
 }

@@ -2,12 +2,13 @@ import { reason } from '../../../model/reasons.ts'
 import { MIN_AUDIT_RATE } from '../../../verification/worker-reputation.ts'
 import { type Attempt, attemptsIn, transitionAttempt, type EndedAttempt, isPaid } from '../../attempt.ts'
 import { requeue, resetChunk, fallBackToReferenceRun } from '../../scheduling/attempts.ts'
-import { isOwnOrAllowlisted } from '../trust.ts'
+import { isDistrusted, isOwnOrAllowlisted } from '../trust.ts'
 import { type Chunk, idOf, type Job } from '../../job-state.ts'
 import { RESULTS } from '../../tables.ts'
 import type { Turn } from '../../turn.ts'
 import { weighSupport } from './unpaid-results.ts'
 import { uncountCoverage } from './coverage.ts'
+import type { ReuseObstacle } from '../../../model/reuse.ts'
 
 // Payment cannot make a result final: workers can demand it at any time, and so get ahead of their audits. While a job
 // runs, a penalized worker's paid results are verified again. It keeps the pay, since receipts are monotonic. Paid
@@ -22,13 +23,19 @@ const READ_BATCH_SIZE = 256
  */
 export function doubtPaidResults(turn: Turn, job: Job, worker: string): void {
   const { record } = job
-  const paid = job.paidChunks.get(worker)
+  const isOfAll = isDistrusted(job, worker)
+  // `paidChunks` has only the results that relied on reputation
+  const paid = isOfAll ? decidedChunks(job) : job.paidChunks.get(worker)
   if (paid === undefined) return
   // review all of a trusted peer's results: it can forge any number during its first audit
-  for (const index of isOwnOrAllowlisted(turn.state, worker) ? paid : paid.slice(-reviewWindow(job)))
+  for (const index of isOfAll || isOwnOrAllowlisted(turn.state, worker) ? paid : paid.slice(-reviewWindow(job)))
     job.doubtedChunks.add(index)
   record.doubted = [...new Set([...(record.doubted ?? []), worker])]
   turn.saveJob(job)
+}
+
+function decidedChunks({ chunks }: Job): readonly number[] {
+  return chunks.filter(({ state }) => state === 'DECIDED').map(({ index }) => index)
 }
 
 /**
@@ -64,15 +71,25 @@ export function onPaidRead(turn: Turn, job: Job, read: readonly Chunk[]): void {
     const isDoubted = (name = ''): boolean => record.doubted?.includes(name) === true
     if (!(chunk.reused?.by ?? supporters).some(({ worker, network }) => isDoubted(worker) || isDoubted(network)))
       continue
+    const runs = chunk.reused?.by ?? supporters.map(({ worker, result }) => ({ worker, value: result.value }))
+    const hasDistrusted = runs.some(({ worker }) => isDistrusted(job, worker))
+    if (hasDistrusted && runs.some(({ worker, value }) => worker === turn.state.self && value === chunk.value)) continue
     if (chunk.reused !== undefined) {
-      restartReusedChunk(turn, job, chunk)
+      restartReusedChunk(turn, job, chunk, hasDistrusted ? 'DISTRUSTED' : 'HOST_CAUGHT')
       continue
     }
     const { credible, risk, isEnough } = weighSupport(turn.state, job, chunk, supporters, turn.now)
     const isAlone = supporters.length === 1
     record.risk -= chunk.risk ?? 0
     // another key of a penalized host may still be proven, and must not be paid again for an unreplicated result
-    if (isAlone && !isDoubted(supporters[0]?.worker)) restartPaidChunk(turn, job, chunk, [])
+    if (hasDistrusted)
+      restartPaidChunk(
+        turn,
+        job,
+        chunk,
+        credible.filter(({ worker }) => !isDistrusted(job, worker))
+      )
+    else if (isAlone && !isDoubted(supporters[0]?.worker)) restartPaidChunk(turn, job, chunk, [])
     else if (isAlone || !isEnough) restartPaidChunk(turn, job, chunk, credible)
     else {
       record.risk += risk
@@ -82,11 +99,11 @@ export function onPaidRead(turn: Turn, job: Job, read: readonly Chunk[]): void {
   }
 }
 
-function restartReusedChunk(turn: Turn, job: Job, chunk: Chunk): void {
+function restartReusedChunk(turn: Turn, job: Job, chunk: Chunk, why: ReuseObstacle): void {
   const { record } = job
   record.risk -= chunk.risk ?? 0
   record.reused = (record.reused ?? 1) - 1
-  record.notReused = { ...record.notReused, HOST_CAUGHT: (record.notReused?.HOST_CAUGHT ?? 0) + 1 }
+  record.notReused = { ...record.notReused, [why]: (record.notReused?.[why] ?? 0) + 1 }
   restartPaidChunk(turn, job, chunk, [])
 }
 
@@ -97,7 +114,10 @@ function restartPaidChunk(turn: Turn, job: Job, stored: Chunk, credible: readonl
   job.chunks[chunk.index] = chunk
   const supporters = attemptsIn(chunk, 'SETTLED')
   turn.write(RESULTS.delete([record.id, chunk.index]))
-  const why = reason('REVOKED', 'it was paid, and rests on a worker that failed a check later: it does not count')
+  const why = reason(
+    'REVOKED',
+    'it was paid, and rests on a worker that was caught or distrusted later: it does not count'
+  )
   const isSecondTime = attemptsIn(chunk, 'REVOKED').some(isPaid)
   for (const attempt of supporters) {
     const mayRetry = credible.includes(attempt) ? { retryAtMs: turn.now } : {}

@@ -11,7 +11,7 @@ import { dropUnchecked, reviewChunk } from './apply.ts'
 import { ensureResultFiles } from './awaited-files.ts'
 import { hasOwnChecker, hasResultChecker, nextResultCheck } from './checker-verdicts.ts'
 import { comparesContent } from '../comparability.ts'
-import { recordDifference } from './differences.ts'
+import { recordAgreement, recordDifference, verdictFor } from './differences.ts'
 import { verdictKey } from './result-groups.ts'
 
 /** Retry delay if the result checker could not run. */
@@ -52,7 +52,7 @@ function resultToCheck(chunk: Chunk, value: string): ResultToCheck {
 export function onResultsChecked(turn: Turn, job: Job, checked: ResultsChecked): void {
   const { chunk: index, values, comparison, text = '', unavailableAt } = checked
   // equal bytes decide without the comparator, so such a job does not wait for it
-  const verdict = checked.verdict ?? (hasResultChecker(job) ? undefined : 'failed')
+  const answer = checked.verdict ?? (hasResultChecker(job) ? undefined : 'failed')
   const isStale = job.live.staleChecks.delete(index)
   turn.state.resultChecks.delete(`${job.record.id}/${index}`)
   const chunk = job.chunks[index]
@@ -63,7 +63,7 @@ export function onResultsChecked(turn: Turn, job: Job, checked: ResultsChecked):
   if (isStale) return
   if (unavailableAt.length > 0) {
     dropUnchecked(turn, job, chunk, checked)
-  } else if (verdict === undefined) {
+  } else if (answer === undefined) {
     job.live.resultChecksDue.set(index, turn.now + RETRY_MS)
     job.resultCheckFailure = reason(
       'SANDBOX_UNAVAILABLE',
@@ -73,9 +73,10 @@ export function onResultsChecked(turn: Turn, job: Job, checked: ResultsChecked):
     turn.warn(`results could not be checked: ${text}`, about)
     return
   } else {
+    const verdict = comparison === undefined ? answer : verdictFor(job, chunk, values, comparison, answer)
     chunk.verdicts = { ...chunk.verdicts, [verdictKey(values)]: verdict }
-    if (comparison !== undefined && (verdict !== 'yes' || !comparesContent(job)))
-      recordDifference(turn, job, chunk, values, comparison)
+    if (comparison !== undefined && verdict === 'yes' && comparesContent(job)) recordAgreement(turn, job, comparison)
+    else if (comparison !== undefined) recordDifference(turn, job, chunk, values, comparison)
     turn.saveChunk(job, chunk)
     if (verdict === 'failed') turn.warn(`${checkerName(job)} gave no answer: ${text}`, about)
     // untrusted workers could otherwise cause unlimited checks

@@ -42,9 +42,11 @@ import { reviewOnce, reviewResults, supportOf } from './unpaid-results.ts'
 import { outvotes } from '../collusion/votes.ts'
 import { isAuthoritative } from '../attempt-policy.ts'
 import { invalidatePoolFacts } from '../../scheduling/pool-scans.ts'
-import { differenceOf } from './differences.ts'
-import { noteDifference } from './exclusions.ts'
+import { differenceOf, machineNameOf } from './differences.ts'
+import { noteDifference, noteKilledCommand } from './exclusions.ts'
 import { tellRestrictions } from '../restrictions.ts'
+import { type Excuse, EXCUSES, wasKilled } from './honest-differences.ts'
+import { tallyOf } from '../tallies.ts'
 
 /** Rejects a result that differs from the accepted one, with evidence, and strikes its worker if at fault. */
 export function rejectWrongResult(
@@ -54,8 +56,35 @@ export function rejectWrongResult(
   fault: Blame
 ): void {
   if (fault === 'nondeterminism') return endAttempt(turn, found, 'RECALLED', UNVERIFIABLE)
-  const isExcused = fault === 'near-miss' || fault === 'outlier' || fault === 'numeric-class' || fault === 'machine'
-  if (isExcused) noteDifference(turn, found, fault)
+  const excuse = EXCUSES.find(one => one === fault)
+  // the list of its files goes with the attempt
+  const isKilled = wasKilled(found.job, found.attempt)
+  endWrongAttempt(turn, found, accepted, fault, excuse !== undefined)
+  if (excuse !== undefined) limitExcusedResults(turn, found, excuse, isKilled)
+}
+
+/** Without strikes, a host could waste any number of runs with fast results and new keys. */
+function limitExcusedResults(turn: Turn, found: AttemptContext, excuse: Excuse, isKilled: boolean): void {
+  const { job, chunk: decided, attempt } = found
+  const { agreed, differed, failed } = tallyOf(job, attempt.worker)
+  // an honest machine pays this only once
+  if (agreed + differed + failed === 0) chargeHost(turn, found, 'no')
+  const hasLeft = isKilled ? noteKilledCommand(turn, found) : noteDifference(turn, found, excuse)
+  if (!hasLeft) return
+  const others = chunksAt(job, job.active).filter(chunk => chunk !== decided)
+  recallUndecided(turn, job, others, ({ worker }) => worker === attempt.worker, LEFT_JOB)
+}
+
+/** Workers of every release know that this code is no fault of the coordinator. */
+export const LEFT_JOB = reason('JOB_ENDED', 'the job takes no more results of this worker')
+
+function endWrongAttempt(
+  turn: Turn,
+  found: AttemptContext<RevealedAttempt>,
+  accepted: string,
+  fault: Exclude<Blame, 'nondeterminism'>,
+  isExcused: boolean
+): void {
   // without a signed witness there is no evidence to give the worker
   if (fault === 'none' || ((fault === 'worker' || fault === 'unclear' || isExcused) && !hasWitness(found, accepted))) {
     recallSuperseded(turn, found)
@@ -84,8 +113,8 @@ export function rejectWrongResult(
   // otherwise an attacker that cannot be struck would make every chunk run five times
   if (fault === 'unclear' && !isAdaptive(found.job) && outvotes(turn.state, found.job, found.chunk, accepted, turn.now))
     chargeRejectedResult(turn, found.job, found.attempt, 'no')
-  const code = fault === 'result-checker' ? 'RESULT_CHECKER_FAILED' : isExcused ? 'RESULTS_DIFFER' : 'WRONG_RESULT'
-  const why = reason(code, `${text}; no worker is struck, because ${BLAMELESS[fault]}`)
+  const [code, cause] = BLAMELESS[fault]
+  const why = reason(code, `${text}; no worker is struck, because ${cause}`)
   endAttempt(turn, found, 'REJECTED', why, { evidence })
   demoteWorker(turn, found)
   // an allowlisted worker keeps its trust, but its unchecked results differ too
@@ -210,15 +239,17 @@ function penalizeHost(
 
 const MACHINE_DEPENDENT = "the app's results may depend on the machine"
 const BLAMELESS = {
-  app: MACHINE_DEPENDENT,
-  'own-machine': MACHINE_DEPENDENT,
-  'result-checker': "the app's result checker gave no answer about it",
-  'near-miss': 'machines differ like that; the job can allow it with --tolerance',
-  outlier: "it is just outside the job's tolerance",
-  'numeric-class': 'the two come from different numeric classes',
-  machine: 'the two machines differ in their CPUs',
-  unclear: 'too few others vouch for the accepted one'
-}
+  app: ['WRONG_RESULT', MACHINE_DEPENDENT],
+  'own-machine': ['WRONG_RESULT', MACHINE_DEPENDENT],
+  'result-checker': ['RESULT_CHECKER_FAILED', "the app's result checker gave no answer about it"],
+  killed: ['APP_FAILS_HERE', 'a signal or the timeout ended a command, which counts as a failed run'],
+  'numeric-class': ['RESULTS_DIFFER', 'the two come from different kinds of machine'],
+  'near-miss': ['RESULTS_DIFFER', 'honest machines differ like that'],
+  'not-understood': ['RESULTS_DIFFER', 'the comparator cannot judge such files'],
+  unclear: ['WRONG_RESULT', 'too few others vouch for the accepted one']
+} as const
+
+const MAX_LISTED_STRIKES = 8
 
 export function rejectAndStrike(
   turn: Turn,
@@ -230,6 +261,12 @@ export function rejectAndStrike(
   const { job, chunk, attempt } = found
   exclude(chunk, attempt.worker)
   job.record.strikes++
+  const notice = {
+    worker: attempt.worker,
+    text: `${machineNameOf(turn.state, attempt.worker)} got a strike for chunk ${chunk.index}: ${text}`
+  }
+  const others = (job.record.struck ?? []).filter(({ worker }) => worker !== attempt.worker)
+  job.record.struck = [...others, notice].slice(-MAX_LISTED_STRIKES)
   // a checker judges a single result, so there may be no witness
   const isCheckerVerdict = code === 'WRONG_RESULT' && checksEachResult(job) && evidence === undefined
   endAttempt(turn, found, 'REJECTED', reason(isCheckerVerdict ? 'RESULT_CHECKER_REJECTED' : code, text), { evidence })

@@ -1,8 +1,15 @@
 import { CERTAIN, confidenceOf } from '../../../verification/credibility.ts'
 import type { Job, JobRecord } from '../../job-state.ts'
 import { workersOftenDiffer } from './decide.ts'
-import { differenceAdvice } from './differences.ts'
-import { exclusionTerms } from '../restrictions.ts'
+import { differenceAdvice } from './advice.ts'
+import { machineNameOf } from './differences.ts'
+import { exclusionTerms, findExclusion } from '../restrictions.ts'
+import { accuserIn, reputationOf } from '../trust.ts'
+import type { CoordinatorState } from '../../state.ts'
+import { runsCommands } from '../../../model/command-results.ts'
+import { counted, shortPeer } from '../../../model/labels.ts'
+import { jobEnded } from '../../../model/states.ts'
+import { isBanned } from '../../../verification/worker-reputation.ts'
 
 /** True for a job with results of a non-deterministic app, declared or detected. No audit says anything about those. */
 export function hasUnverifiableResults({ nondeterministic, spec }: JobRecord): boolean {
@@ -16,31 +23,76 @@ export function achievedConfidence(record: JobRecord): number | undefined {
 }
 
 /** What the job's owner should know about results that differed. */
-export function verificationWarnings(job: Job): readonly string[] {
+export function verificationWarnings(state: CoordinatorState, job: Job, now: number): readonly string[] {
   const { record } = job
   const excluded = (record.excluded ?? []).filter(({ terms }) => terms === exclusionTerms(job)).map(({ text }) => text)
-  const metadata = record.ignoresMetadata === true ? IGNORES_METADATA : undefined
-  return [...determinismWarnings(record), metadata, differenceAdvice(record), ...excluded].filter(
-    it => it !== undefined
-  )
+  return [
+    ...determinismWarnings(record),
+    record.ignoresMetadata === true ? IGNORES_METADATA : undefined,
+    ignoredStreams(record),
+    differenceAdvice(record),
+    ...(record.struck ?? []).map(({ worker, text }) => `${text}${banNotice(state, job, worker, now)}`),
+    ...excluded,
+    earlierExclusions(state, job, now),
+    reusedFromDismissed(state, record)
+  ].filter(it => it !== undefined)
 }
 
 const IGNORES_METADATA =
   'two runs of a chunk differ in times or compression only, so results are compared by their exact content'
 
+function ignoredStreams({ spec }: JobRecord): string | undefined {
+  if (!runsCommands(spec.app.manifest)) return undefined
+  const globs = Object.entries(spec.config.compare ?? {}).flatMap(([glob, { ignore }]) => (ignore === true ? glob : []))
+  const stderr = spec.ignoresStderr === true ? ['standard error, in which two runs on the coordinator differed'] : []
+  const all = [...globs, ...stderr]
+  return all.length === 0 ? undefined : `delivered unverified: ${all.join('; ')}`
+}
+
+function banNotice(state: CoordinatorState, job: Job, worker: string, now: number): string {
+  return isBanned(reputationOf(state, worker), now, accuserIn(state, job)) ? '. It is banned' : ''
+}
+
+/** Exclusions outlast their job, so a later one would lose volunteers without a word. */
+function earlierExclusions(state: CoordinatorState, job: Job, now: number): string | undefined {
+  const { id, state: jobState } = job.record
+  const earlier = [...state.workers.keys()]
+    .flatMap(worker => findExclusion(state, job, worker, now) ?? [])
+    .filter(({ jobId, reason }) => jobId !== id && reason.code === 'RESULTS_DIFFER')
+    .filter(({ jobId }) => (state.jobs.get(jobId)?.record.createdAt ?? 0) <= job.record.createdAt)
+  if (earlier[0] === undefined) return undefined
+  return (
+    `${counted(earlier.length, 'worker')} ${jobEnded(jobState) ? 'got' : 'will get'} no chunks, because of results ` +
+    `that differed in an earlier job: "nightshift job describe ${earlier[0].jobId}" shows how`
+  )
+}
+
+function reusedFromDismissed(state: CoordinatorState, record: JobRecord): string | undefined {
+  const { id, reusedFromDismissed: all = [], spec } = record
+  const workers = all.filter(worker => spec.config.distrust?.includes(worker) !== true)
+  if (workers.length === 0) return undefined
+  const options = workers.map(worker => `--distrust ${shortPeer(worker)}`).join(' ')
+  return (
+    `reused results rest on dismissed workers: ${workers.map(worker => machineNameOf(state, worker)).join(', ')}. ` +
+    `To compute those again, ${jobEnded(record.state) ? 'add' : `run: nightshift job update ${id}`} ${options}`
+  )
+}
+
+const APP_REMEDIES =
+  'To use other workers, remove the cause (seed random numbers from CHUNK_SEED; "nightshift app test DIR ' +
+  '--repeat 3" shows what differs), or set "determinism" in manifest.json to "fuzzy", which compares content, or ' +
+  'to "self-checked" with a checker. To stay on trusted machines, set it to "none"'
+
 function determinismWarnings(record: JobRecord): readonly string[] {
   const { nondeterministic, checks, spec } = record
-  const { name, determinism } = spec.app.manifest
+  const { name } = spec.app.manifest
   if (nondeterministic?.isReplaced === true)
     return ['results kept from before the job was changed are not verified: their app was not deterministic']
   if (nondeterministic !== undefined)
     return [
       `${name} is not deterministic: the coordinator ran chunk ${nondeterministic.chunk} twice and got different ` +
-        `results, although its "determinism" is "${determinism}". No worker is at fault. The job continues on ` +
-        'trusted machines only, and its results are not verified. To use other workers, remove the cause (seed ' +
-        'random numbers from CHUNK_SEED; "nightshift app test DIR --repeat 3" shows what differs), or set ' +
-        '"determinism" in manifest.json to "fuzzy", which compares content within a tolerance, or to ' +
-        '"self-checked" with a checker. To stay on trusted machines, set it to "none"'
+        'results. No worker is at fault. The job continues on trusted machines only, and its results are not ' +
+        `verified${runsCommands(spec.app.manifest) ? '' : `. ${APP_REMEDIES}`}`
     ]
   const dependsOnMachine = `the results of ${name} depend on the machine (see "determinism": "class" and "fuzzy")`
   if ((checks.ownDiffered ?? 0) > 0)

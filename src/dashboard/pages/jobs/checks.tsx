@@ -1,5 +1,5 @@
 import { Text } from '@mantine/core'
-import { describeCoverage } from '../../../model/coverage.ts'
+import { checkRows } from '../../../model/coverage.ts'
 import type { JobView } from '../../../model/job.ts'
 import { count, countOf } from '../../format.ts'
 import { DataTable } from '../../parts/data-table.tsx'
@@ -13,11 +13,11 @@ export function ChecksPanel({ run }: { run: JobView }) {
   if (coverage === undefined && run.disputes + differences.length === 0) return null
   return (
     <Panel title="Checks">
-      {coverage !== undefined && (
-        <Text size="sm" mb="md">
-          {sentence(describeCoverage(coverage, run.chunks.done))}
+      {checkRows(run.verification, run.chunks.done).map(([label, text]) => (
+        <Text key={label} size="sm" mb="md">
+          {sentence(label === 'checked' ? text : `${label}: ${text}`)}
         </Text>
-      )}
+      ))}
       <div className="figures" style={{ marginBottom: differences.length === 0 ? 0 : 22 }}>
         <StatTile name="Runs per chunk">{run.chunks.done === 0 ? 'not known yet' : overhead.toFixed(2)}</StatTile>
         <StatTile name="On the coordinator" of={countOf(run.executions, 'run')}>

@@ -7,7 +7,8 @@ import { act } from '../../parts/act.ts'
 import { DialogButton, DialogForm } from '../../parts/dialog.tsx'
 import { SchemaForm, type Values } from '../../parts/schema-form.tsx'
 
-const FIELDS: Readonly<Record<keyof JobSettings, JsonSchema>> = {
+/** Rules are no fields, since a job's warnings give them as commands. */
+const FIELDS: Readonly<Record<Exclude<keyof JobSettings, 'compare' | 'distrust'>, JsonSchema>> = {
   budget: { type: 'string', title: 'Budget', description: 'ByteChips, including what is spent' },
   maxPrice: { type: 'string', title: 'Maximum price per chunk', description: 'ByteChips' },
   taskTimeout: { type: 'number', minimum: 0, title: 'Chunk timeout', description: 'seconds' },
@@ -20,6 +21,7 @@ const FIELDS: Readonly<Record<keyof JobSettings, JsonSchema>> = {
     title: 'Tolerance',
     description: 'the share by which numbers in results may differ'
   },
+  determinism: { type: 'string', enum: ['bitwise', 'class', 'fuzzy'], title: 'How results are compared' },
   retries: { type: 'integer', minimum: 0, maximum: 100, title: 'Retries per chunk' },
   priority: { type: 'integer', minimum: -100, maximum: 100, title: 'Priority' },
   allowPartial: { type: 'boolean', title: 'Deliver partial results if some chunks fail' }

@@ -6,6 +6,7 @@ import { StatTile } from '../../parts/shell.tsx'
 import { QueryView, MutedText, sentence } from '../../parts/states.tsx'
 import { byc, count, countOf, duration } from '../../format.ts'
 import { reuseLines } from '../../../model/reuse.ts'
+import { sharedAddressText } from '../../../model/shared-address.ts'
 
 const DEBOUNCE_MS = 500
 
@@ -29,13 +30,14 @@ export function PlanOf({ body, hasData }: { body: object; hasData: boolean }) {
     return <MutedText>Add data to see the estimated time and cost.</MutedText>
   return (
     <QueryView of={plan}>
-      {({ placed, missing, chunks, eta, price, workers, chunk, reuse }) => (
+      {({ placed, missing, chunks, eta, price, workers, chunk, reuse, sharedAddress }) => (
         <>
           <div className="figures">
             <StatTile name="Chunks">{count(chunks.count)}</StatTile>
             <StatTile name="Est. time">{eta === undefined ? 'not known' : duration(eta.p50Ms)}</StatTile>
             <StatTile name="Est. cost">{byc(price.total.typical)}</StatTile>
           </div>
+          {sharedAddress !== undefined && <MutedText>{sentence(sharedAddressText(sharedAddress))}</MutedText>}
           {reuse !== undefined && <MutedText>{reuseLines(reuse).map(sentence).join(' ')}</MutedText>}
           <MutedText>
             {placed

@@ -1,0 +1,52 @@
+import { Value } from '@sinclair/typebox/value'
+import { type Command, InvalidArgumentError, Option } from 'commander'
+import { type CompareRules, CompareRulesSchema } from '../../model/comparison.ts'
+import { JOB_DETERMINISMS } from '../../model/job.ts'
+import { numberIn, repeatable } from '../options.ts'
+
+/** Adds the options that say how results are compared, and whose are not wanted. */
+export function withComparisonOptions(command: Command, determinisms: readonly string[] = JOB_DETERMINISMS): Command {
+  const through = new Option(
+    '--compare-through <glob=command>',
+    'compare what this command prints for the file {}, repeatable'
+  )
+  const determinism = new Option('--determinism <kind>', 'how far honest results agree').choices(determinisms)
+  const parseChoice = determinism.parseArg
+  determinism.argParser((kind: string, before: unknown) => {
+    if (kind !== 'self-checked') return parseChoice?.(kind, before)
+    throw new InvalidArgumentError('That needs an app with a "checker" script; "nightshift app new" makes an app.')
+  })
+  // both options fill the same rules
+  through.attributeName = () => 'compare'
+  return command
+    .option('--tolerance <x>', 'compare results by content; numbers may differ by this share', numberIn(0, 1))
+    .option('--compare <json>', 'compare by content, with these rules, like {"*.csv": {"relative": 1e-9}}', withRules)
+    .addOption(through.argParser(withThroughRule))
+    .addOption(determinism)
+    .option('--distrust <worker>', 'use no result of this worker, also no earlier one; repeatable', repeatable)
+}
+
+function withRules(text: string, before: CompareRules = {}): CompareRules {
+  const rules = parseJson(text)
+  const error = Value.Errors(CompareRulesSchema, rules).First()
+  if (error !== undefined)
+    throw new InvalidArgumentError(`${error.path.replaceAll('~1', '/').slice(1)} ${error.message}. ${EXAMPLE}`.trim())
+  const added = Object.entries(rules as CompareRules).map(([glob, rule]) => [glob, { ...before[glob], ...rule }])
+  return { ...before, ...(Object.fromEntries(added) as CompareRules) }
+}
+
+const EXAMPLE = `Write it like '{"*.csv": {"relative": 1e-9}, "*.log": {"ignore": true}}'.`
+
+function parseJson(text: string): unknown {
+  try {
+    return JSON.parse(text)
+  } catch {
+    throw new InvalidArgumentError(`It is not JSON. ${EXAMPLE}`)
+  }
+}
+
+function withThroughRule(text: string, before: CompareRules = {}): CompareRules {
+  const [, glob, through] = /^([^=]+)=(.+)$/s.exec(text) ?? []
+  if (glob === undefined) throw new InvalidArgumentError(`Write it like '*.tbl=grep -v "^#" {}'.`)
+  return withRules(JSON.stringify({ [glob]: { through } }), before)
+}

@@ -1,0 +1,63 @@
+// How a job compares results: by its app's manifest, with the job's own settings on top.
+import { type Determinism, type Manifest, resultCheckerOf, usesBuiltinComparator } from './block.ts'
+import { rulesForChunks, runsCommands, STDERR } from './command-results.ts'
+import { type CompareRules, type CompareSettings, DEFAULT_TOLERANCE } from './comparison.ts'
+import { NightshiftError } from './errors.ts'
+import type { JobSpec } from './job.ts'
+
+/** The settings of a job that override its app's manifest. */
+export const COMPARISON_SETTINGS = ['tolerance', 'compare', 'determinism'] as const
+
+export type ComparedSpec = Pick<JobSpec, 'app' | 'ignoresStderr'> & {
+  readonly config: Pick<JobSpec['config'], (typeof COMPARISON_SETTINGS)[number]>
+}
+
+/** What `app new` of release 0.5 wrote. It stands for the default rule, which is stricter than a stated tolerance. */
+const SCAFFOLD_RULE = JSON.stringify({ tolerance: DEFAULT_TOLERANCE })
+
+/** A manifest's rules apply only where it selects the built-in comparator. */
+export function compareRulesOf(manifest: Manifest): CompareRules {
+  const rules = usesBuiltinComparator(manifest) ? ((manifest.compare ?? {}) as CompareRules) : {}
+  return JSON.stringify(rules['*']) === SCAFFOLD_RULE ? { ...rules, '*': {} } : rules
+}
+
+/** Rules select `fuzzy`, unless the job states another determinism. */
+export function determinismOf({ app, config }: ComparedSpec): Determinism {
+  return config.determinism ?? (config.compare === undefined ? app.manifest.determinism : 'fuzzy')
+}
+
+/** True if the built-in comparator decides which results are equal. */
+export function usesComparator(spec: ComparedSpec): boolean {
+  const { app, config, ignoresStderr = false } = spec
+  if (config.tolerance !== undefined || config.compare !== undefined || ignoresStderr) return true
+  return config.determinism === undefined ? usesBuiltinComparator(app.manifest) : config.determinism === 'fuzzy'
+}
+
+/** What the built-in comparator is asked. Where bytes must be equal, it only tells how far results are apart. */
+export function compareSettingsOf(spec: ComparedSpec): CompareSettings {
+  const { app, config, ignoresStderr = false } = spec
+  const declared = compareRulesOf(app.manifest)
+  const rules = { ...declared }
+  for (const [glob, rule] of Object.entries(config.compare ?? {})) rules[glob] = { ...declared[glob], ...rule }
+  if (ignoresStderr) rules[STDERR] = { ignore: true }
+  return {
+    rules: runsCommands(app.manifest) ? rulesForChunks(rules) : rules,
+    tolerance: config.tolerance ?? (determinismOf(spec) === 'fuzzy' ? undefined : 0)
+  }
+}
+
+/** True if some result files stay out of the output. A `map` delivers them, since it has no logs to put them in. */
+export function ignoresFiles(spec: ComparedSpec): boolean {
+  return !runsCommands(spec.app.manifest) && Object.values(compareSettingsOf(spec).rules).some(({ ignore }) => ignore)
+}
+
+/** @throws NS_E_CONFIG if a job overrides the comparison of an app whose results the comparator does not judge */
+export function checkComparisonSettings({ app: { manifest }, config }: ComparedSpec): void {
+  const setting = COMPARISON_SETTINGS.find(name => config[name] !== undefined)
+  const script = resultCheckerOf(manifest)
+  if (setting === undefined || (script === undefined && manifest.determinism !== 'none')) return
+  const why = script === undefined ? 'declares that they cannot be compared' : `checks them with its own ${script}`
+  throw new NightshiftError('NS_E_CONFIG', `--${setting} does not apply to results of ${manifest.name}, which ${why}`, {
+    remedy: `leave out --${setting}, or set "determinism": "fuzzy" without a comparator in its manifest.json`
+  })
+}
