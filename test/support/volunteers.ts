@@ -22,9 +22,9 @@ const CPU_KINDS = {
 export type CpuKind = keyof typeof CPU_KINDS
 type Volunteer = `host${number}`
 
-/** Gives containers an older CPU, and replaces the app's files by those in `dir`/forged. */
+/** Gives containers an older CPU, for which R must leave SIGSEGV to older-cpu.c, and replaces the app's files by those in `dir`/forged. */
 function bubblewrapWrapper(dir: string, kind: CpuKind): string {
-  const env = Object.entries({ LD_PRELOAD: '/extra/cpu.so', ...CPU_KINDS[kind].env })
+  const env = Object.entries({ LD_PRELOAD: '/extra/cpu.so', R_NO_SEGV_HANDLER: 1, ...CPU_KINDS[kind].env })
   return `#!/bin/bash
     shopt -s nullglob
     [[ " $* " = *" --tmpfs /extra "* ]] || exec /usr/bin/bwrap "$@"

@@ -1,0 +1,8 @@
+(define-param core 12)
+(set! filename-prefix (string-append "core" (number->string core)))
+(set! geometry-lattice (make lattice (size 8 4 no-size)))
+(set! geometry (list (make block (center 0 0) (size infinity 1 infinity) (material (make medium (epsilon core))))))
+(set! sources (list (make source (src (make continuous-src (frequency 0.15))) (component Ez) (center -3 0))))
+(set! pml-layers (list (make pml (thickness 1.0))))
+(set! resolution 8)
+(run-until 40 (at-end output-efield-z))

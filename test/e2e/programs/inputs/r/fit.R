@@ -1,0 +1,7 @@
+seed <- as.integer(commandArgs(trailingOnly = TRUE)[1])
+set.seed(seed)
+x <- matrix(rnorm(400 * 12), 400)
+y <- rbinom(400, 1, plogis(x %*% seq(-1, 1, length.out = 12)))
+fit <- summary(glm(y ~ x, family = binomial))
+saveRDS(list(coefficients = coef(fit), covariance = vcov(fit)), sprintf("fit%d.rds", seed))
+cat("AIC", fit$aic, "\n")
