@@ -123,6 +123,18 @@ function notJson(file: string, why: string): NightshiftError {
   })
 }
 
+/** Python writes NaN and Infinity by default. The tokenizer names only their first letter. */
+function nonFiniteNumber(file: string, tokenizerMessage: string): NightshiftError | undefined {
+  const [, letter, position] = /^Unexpected "([NI])".*absolute position "(\d+)"/.exec(tokenizerMessage) ?? []
+  if (letter === undefined) return undefined
+  const word = letter === 'N' ? 'NaN' : 'Infinity'
+  return new NightshiftError(
+    'NS_E_INPUT_UNREADABLE',
+    `${file} is not JSON: at byte ${position} it has a word such as ${word}, which Python writes but JSON does not allow`,
+    { remedy: 'write null instead; "jq . FILE" replaces NaN with null, and Infinity with the largest number' }
+  )
+}
+
 interface Span {
   readonly start: number
   readonly end: number
@@ -196,7 +208,7 @@ class ElementFinder {
       this.#tokens.write(piece)
     } catch (error) {
       if (error instanceof NightshiftError) throw error
-      throw notJson(file, errorMessage(error))
+      throw nonFiniteNumber(file, errorMessage(error)) ?? notJson(file, errorMessage(error))
     }
     this.#written += piece.length
     return this.#spans

@@ -127,6 +127,8 @@ async function* cutTable(file: SourceFile, format: Format, params: Params, conte
   }
 }
 
+const VCF_START = '##fileformat=VCF'
+
 async function* cutLines(file: SourceFile, format: Format, params: Params, context: Context): AsyncIterable<ChunkData> {
   const text = await openText(file.open(), file.path, inputOptions(params))
   try {
@@ -135,6 +137,11 @@ async function* cutLines(file: SourceFile, format: Format, params: Params, conte
       warnOfDirectoryColumns(file.path, text.head, context.warn)
     }
     if (format === 'lines') warnOfSplitRecords(file.path, params, context)
+    if (text.head.toString('latin1', 0, VCF_START.length) === VCF_START)
+      context.warn?.(
+        `${file.path} is a VCF, which is cut as plain lines, so its header is not repeated in each chunk; ` +
+          'split it with "bcftools +scatter" and use the partitioner "passthrough"'
+      )
     const lines = lineBlocks(text)
     const isAuto = params['format'] === 'auto'
     const isSequence = (format === 'fasta' || format === 'fastq') && (!isAuto || hasRecordStart(text.head, format))

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { assemble, type Files, lightPartitioner, partition, sourceOf, texts } from './support.ts'
+import { assemble, type Files, lightPartitioner, partition, sourceOf, texts, warnings } from './support.ts'
 
 const PROPERTY = { numRuns: 50, seed: 1 }
 
@@ -16,6 +16,12 @@ async function firstOf<T>(items: AsyncIterable<T>): Promise<readonly T[]> {
   for await (const item of items) return [item]
   return []
 }
+
+it.each(['rows', 'lines'])('warns that %s cuts a VCF without repeating its header', async engine => {
+  const vcf = '##fileformat=VCFv4.2\n#CHROM\tPOS\n1\t5\n'
+  expect((await texts(engine, sourceOf({ 'a.vcf': vcf }), { count: 1 })).join('')).toBe(vcf)
+  expect(warnings).toEqual([expect.stringContaining('a.vcf is a VCF')])
+})
 
 describe('extract', () => {
   const value = fc.jsonValue({ maxDepth: 3 })
@@ -51,6 +57,8 @@ describe('extract', () => {
     ['[1, 2', /ends in the middle/],
     ['[1 2]', /not JSON/],
     ['[tru]', /not JSON/],
+    ['[1, NaN]', /at byte 4 .* NaN, which Python writes/],
+    ['[-Infinity]', /Infinity, which Python writes/],
     ['{"item": [1], "n": 2}', /no list or object at "\/items"; beside it there are item, n/]
   ])('reports the error in %s', async (text, message) => {
     const params = text.startsWith('{') ? { path: '/items' } : {}

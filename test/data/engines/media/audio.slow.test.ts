@@ -92,3 +92,25 @@ it('skips an empty result, and gives inputs with the same stem an output each', 
   expect(names.map(name => decoded(out, name).samples / 48_000)).toEqual([expect.closeTo(2, 0.5), 3.5])
   expect(warnings).toHaveLength(2)
 })
+
+it('never reads a big-endian WAV with swapped bytes', async () => {
+  const samples = Int16Array.from({ length: 16_000 }, (_, i) => 9000 * Math.sin(i / 9))
+  const header = Buffer.from('RIFX....WAVEfmt ....................data....')
+  const fields = [
+    [4, 4, 36 + samples.byteLength],
+    [16, 4, 16],
+    [20, 2, 1],
+    [22, 2, 1],
+    [24, 4, 8000],
+    [28, 4, 16_000],
+    [32, 2, 2],
+    [34, 2, 16],
+    [40, 4, samples.byteLength]
+  ] as const
+  for (const [at, bytes, value] of fields) header.writeUIntBE(value, at, bytes)
+  const dir = await folder({ 'a.wav': Buffer.concat([header, Buffer.from(samples.slice().buffer).swap16()]) })
+  const cut = engines.cut('audio-time', dir, { every: 1 })
+  // a version of ffmpeg that knows the format may cut it
+  if (String(ffmpeg(dir, '-show_entries stream=codec_name -of csv=p=0 a.wav', 'ffprobe')).includes('s16be')) await cut
+  else await expect(cut).rejects.toThrow(/big-endian WAV/)
+})

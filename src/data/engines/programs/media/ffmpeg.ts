@@ -1,4 +1,5 @@
 import { call, CallFailure, type ProgramFile, ReportedFailure } from '../program.ts'
+import { withRandomAccess } from '../read-at.ts'
 
 export interface Media {
   readonly seconds: number
@@ -88,6 +89,7 @@ export async function probe(file: ProgramFile): Promise<Media> {
       chapters?: Chapter[]
       format?: { duration?: string; start_time?: string; format_name?: string; tags?: MediaTags }
     }
+    checkByteOrder(file, streams)
     return {
       seconds: Number(format?.duration ?? 0),
       origin: Math.max(0, Number(format?.start_time ?? 0)),
@@ -101,6 +103,16 @@ export async function probe(file: ProgramFile): Promise<Media> {
   } catch (error) {
     throw explained(error, `${file.name} cannot be read as audio or video`)
   }
+}
+
+/** Some versions of ffmpeg take a big-endian WAV for a little-endian one, and decode noise. */
+function checkByteOrder({ name, path }: ProgramFile, streams: readonly Stream[]): void {
+  if (!streams.some(({ codec_name: codec = '' }) => /^pcm_.*le$/.test(codec))) return
+  if (withRandomAccess(path, read => read(0, 4).toString('latin1')) !== 'RIFX') return
+  throw new ReportedFailure(
+    `${name} is a big-endian WAV, which this ffmpeg would read as noise`,
+    'convert it first, for example with "sox IN.wav -L OUT.wav"'
+  )
 }
 
 export async function probeAudio(file: ProgramFile): Promise<Media & { readonly track: Stream }> {
