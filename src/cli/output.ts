@@ -130,10 +130,11 @@ const USAGE_ERRORS: readonly ErrorCode[] = [
 ]
 
 /**
- * Escapes control characters except the colour codes this program uses. With other codes, untrusted text could conceal
+ * Escapes control characters except the colour codes this program uses, if it does. With other codes, untrusted text could conceal
  * part of a command that the user copies.
  */
 export function printable(text: string): string {
+  if (!colours.isColorSupported) return escapeControls(text)
   return text
     .split(/(\u001b\[(?:[12]|22|3[1239])m)/)
     .map((part, i) => (i % 2 === 1 ? part : escapeControls(part)))

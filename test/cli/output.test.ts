@@ -4,7 +4,7 @@ import type { WriteStream } from 'node:tty'
 import { describe, expect, it, vi } from 'vitest'
 import { runCommand } from '../../src/cli/program.ts'
 import { LiveText } from '../../src/cli/progress.ts'
-import { escapeControls, print, printJson, printRows } from '../../src/cli/output.ts'
+import { colours, escapeControls, print, printJson, printRows } from '../../src/cli/output.ts'
 import { formatDuration, formatTime, roundedAmount } from '../../src/util/format.ts'
 import { shortPeer } from '../../src/model/labels.ts'
 import { createLogger } from '../../src/util/logger.ts'
@@ -33,10 +33,11 @@ describe('terminal output', () => {
     write.mockRestore()
   })
 
-  it('keeps colours and escapes other sequences', () => {
+  it('keeps colours only where it uses them, and escapes other sequences', () => {
     const write = vi.spyOn(process.stdout, 'write').mockReturnValue(true)
     print('\u001b[31mred\u001b[39m \u001b]0;owned\u0007\u001b[8mhidden')
-    expect(write.mock.calls).toEqual([['\u001b[31mred\u001b[39m \\x1b]0;owned\\x07\\x1b[8mhidden\n']])
+    const red = colours.isColorSupported ? '\u001b[31mred\u001b[39m' : '\\x1b[31mred\\x1b[39m'
+    expect(write.mock.calls).toEqual([[`${red} \\x1b]0;owned\\x07\\x1b[8mhidden\n`]])
     write.mockRestore()
   })
 

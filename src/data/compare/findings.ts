@@ -14,8 +14,9 @@ import {
 import { looser } from '../../model/proposed-rules.ts'
 import type { MeasuredColumn, Reporter } from './pair.ts'
 
+/** Makes a text from an untrusted file short, and unable to start an escape sequence in a terminal. */
 export function cut(text: string): string {
-  return text.slice(0, MAX_DIFFERENCE_CHARS).toWellFormed()
+  return text.slice(0, MAX_DIFFERENCE_CHARS).replaceAll('\x1b', '\\x1b').slice(0, MAX_DIFFERENCE_CHARS).toWellFormed()
 }
 
 function withShortTexts<T extends AcceptedDifference | Difference>(difference: T): T {

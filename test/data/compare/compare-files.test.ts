@@ -84,6 +84,11 @@ describe('a hostile result', () => {
     expect((await compare('result', ...make())).largest).toMatchObject([{ severity }])
   })
 
+  it('cannot colour a terminal', async () => {
+    const { largest } = await compare('\x1b[31ma.txt', 'a', 'b')
+    expect(largest).toMatchObject([{ file: '\\x1b[31ma.txt' }])
+  })
+
   it('is told from a baseline that cannot be read', async () => {
     const header = "{'descr': '<f8', 'fortran_order': False, 'shape': (1,), }"
     const [one, other] = [npy(header, '12345678'), npy(header, '02345678')]
