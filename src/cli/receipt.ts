@@ -74,7 +74,12 @@ async function verify(file: string, command: VerifyCommand): Promise<number> {
           chunks: await rerunChunks(
             TERMINAL,
             sample,
-            { file, statement: job.statement, recipeText: recipe },
+            {
+              file,
+              statement: job.statement,
+              recipeText: recipe,
+              outputs: command.outputs === undefined ? undefined : { dir: command.outputs, files: job.sums.outputs }
+            },
             command,
             problems
           ),

@@ -1,6 +1,8 @@
 /** Commands that print a file in a form that the comparator reads. Each is tested with the real tool. */
 export interface ThroughCommands {
   readonly title: string
+  /** what stays unverified */
+  readonly omits: string
   /** alternatives, by the tool that the app's image must have */
   readonly commands: Readonly<Record<string, string>>
 }
@@ -25,6 +27,7 @@ const json = (modules: string, code: string): string =>
 export const THROUGH_COMMANDS = {
   hdf5: {
     title: 'HDF5',
+    omits: '',
     commands: {
       h5dump: 'h5dump -y -w 1 -m %.17e {}',
       h5py: json(
@@ -36,6 +39,7 @@ export const THROUGH_COMMANDS = {
   },
   netcdf: {
     title: 'NetCDF',
+    omits: 'the history, and with netCDF4 all global attributes',
     commands: {
       ncdump: "ncdump -l 100000000 -p 9,17 {} | grep -avE '^\\s+(:history = |\\s\\s\"[A-Z][a-z]{2} [A-Z][a-z]{2} )'",
       netCDF4: json('netCDF4', 'd={k:[vars(v),v[:]] for k,v in netCDF4.Dataset(sys.argv[1]).variables.items()}')
@@ -43,6 +47,7 @@ export const THROUGH_COMMANDS = {
   },
   fits: {
     title: 'FITS',
+    omits: 'dates, checksums, comments and the history',
     commands: {
       astropy: json(
         'astropy.io.fits as a',
@@ -53,6 +58,7 @@ export const THROUGH_COMMANDS = {
   },
   rds: {
     title: 'RDS',
+    omits: 'the content of environments',
     commands: {
       Rscript:
         'Rscript -e \'f=function(x,n){if(is.double(x))writeLines(sprintf("%s: %.16e",n,unclass(x)))' +
@@ -63,18 +69,22 @@ export const THROUGH_COMMANDS = {
   },
   matlab: {
     title: 'MATLAB',
+    omits: 'the header',
     commands: { scipy: json('scipy.io', 'd=scipy.io.loadmat(sys.argv[1],simplify_cells=True);del d["__header__"]') }
   },
   nifti: {
     title: 'NIfTI',
+    omits: 'the header, apart from the affine',
     commands: { nibabel: arrays('nibabel', 'data=nibabel.load(f).dataobj,affine=nibabel.load(f).affine') }
   },
   tiff: {
     title: 'TIFF with floats or several pages',
+    omits: 'the tags',
     commands: { tifffile: arrays('tifffile', '*[s.asarray() for s in tifffile.TiffFile(f).series]') }
   },
   xlsx: {
     title: 'xlsx',
+    omits: 'the dates of the workbook, and with openpyxl its formats and charts',
     commands: {
       openpyxl: python(
         'openpyxl',
@@ -85,19 +95,40 @@ export const THROUGH_COMMANDS = {
   },
   sqlite: {
     title: 'SQLite',
+    omits: '',
     commands: {
       sqlite3: 'sqlite3 -readonly {} .dump',
       python3: python('sqlite3', 'print(*sqlite3.connect(sys.argv[1]).iterdump(),sep="\\n")')
     }
   },
-  pdf: { title: 'PDF with a date', commands: { grep: "grep -avE '^/(Creation|Mod)Date' {}" } },
-  xz: { title: 'xz', commands: { xz: 'xz -dc {}' } },
-  zstd: { title: 'zstd', commands: { zstd: 'zstd -dc {}' } },
-  bzip2: { title: 'bzip2', commands: { bzip2: 'bzip2 -dc {}' } },
-  vcf: { title: 'VCF', commands: { grep: `grep -av '${LINE_FILTERS.vcf.source}' {}` } },
-  'vcf.gz': { title: 'compressed VCF', commands: { gzip: `gzip -dc {} | grep -av '${LINE_FILTERS.vcf.source}'` } },
-  comments: { title: 'text with comments', commands: { grep: `grep -av '${LINE_FILTERS.comments.source}' {}` } },
-  dates: { title: 'text with a dated line', commands: { grep: `grep -aviE '${LINE_FILTERS.dates.source}' {}` } }
+  pdf: {
+    title: 'PDF with a date',
+    omits: 'the lines with its dates',
+    commands: { grep: "grep -avE '^/(Creation|Mod)Date' {}" }
+  },
+  xz: { title: 'xz', omits: '', commands: { xz: 'xz -dc {}' } },
+  zstd: { title: 'zstd', omits: '', commands: { zstd: 'zstd -dc {}' } },
+  bzip2: { title: 'bzip2', omits: '', commands: { bzip2: 'bzip2 -dc {}' } },
+  vcf: {
+    title: 'VCF',
+    omits: 'the lines that start with ##',
+    commands: { grep: `grep -av '${LINE_FILTERS.vcf.source}' {}` }
+  },
+  'vcf.gz': {
+    title: 'Compressed VCF',
+    omits: 'the lines that start with ##',
+    commands: { gzip: `gzip -dc {} | grep -av '${LINE_FILTERS.vcf.source}'` }
+  },
+  comments: {
+    title: 'Text with comments',
+    omits: 'the lines that start with #',
+    commands: { grep: `grep -av '${LINE_FILTERS.comments.source}' {}` }
+  },
+  dates: {
+    title: 'Text with a dated line',
+    omits: 'the lines that match',
+    commands: { grep: `grep -aviE '${LINE_FILTERS.dates.source}' {}` }
+  }
 } as const satisfies Readonly<Record<string, ThroughCommands>>
 
 export type ThroughFormat = keyof typeof THROUGH_COMMANDS

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import { createWriteStream } from 'node:fs'
-import { mkdtemp, rm, stat } from 'node:fs/promises'
+import { mkdir, mkdtemp, rm, stat } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
@@ -13,7 +13,9 @@ import { chunkSeed } from '../../coordinator/scheduling/chunk-seed.ts'
 import { specOfApp, taskOf } from '../../coordinator/scheduling/task.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
 import { choosePlatform } from '../../runtime/platform-choice.ts'
-import { type Block, usesBuiltinComparator } from '../../model/block.ts'
+import type { Block, Manifest } from '../../model/block.ts'
+import type { CompareSettings } from '../../model/comparison.ts'
+import { describeAccepted, describeDifference } from '../../model/difference-text.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { type FileRef, resultHash } from '../../model/files.ts'
 import { chunkTaskId, type InputFile, provenanceHashesOf } from '../../model/task.ts'
@@ -22,7 +24,10 @@ import { withTreeDetails } from '../../data/engines/tree-details.ts'
 import { bypassSource, openSource } from '../../data/sources/input-files.ts'
 import type { ChunkLine, JobStatement } from '../../verification/job-receipt.ts'
 import type { Problems } from '../../verification/sealed-file.ts'
-import { openBlockRunner } from '../local/block-sandbox.ts'
+import { type BlockSandbox, openBlockRunner } from '../local/block-sandbox.ts'
+import { type RunComparer, withRunComparer } from '../local/compare-runs.ts'
+import { saveBelow } from '../results/result-directory.ts'
+import { acceptedResult, contentSettingsOf, type Outputs, throughCapabilities } from './rerun-comparison.ts'
 import { fileSha256, sha256Of } from '../../fs/file-hash.ts'
 import type { Frontend } from '../frontend.ts'
 import { importedImagesIfAvailable } from '../imported-images.ts'
@@ -42,6 +47,14 @@ export interface RerunSources {
   /** the coordinator's data directory */
   readonly data?: string
   readonly allowProcessIsolation?: boolean
+}
+
+interface CheckedReceipt {
+  readonly file: string
+  readonly statement: JobStatement
+  readonly recipeText: string
+  /** without them, results are compared by bytes */
+  readonly outputs?: Outputs | undefined
 }
 
 /** A random sample of a receipt's chunks. It depends on the seed, but not on the order in which they are offered. */
@@ -81,11 +94,7 @@ export class ChunkSample {
 export async function rerunChunks(
   frontend: Frontend,
   sample: ChunkSample,
-  {
-    file,
-    statement,
-    recipeText
-  }: { readonly file: string; readonly statement: JobStatement; readonly recipeText: string },
+  { file, statement, recipeText, outputs }: CheckedReceipt,
   sources: RerunSources,
   problems: Problems
 ): Promise<readonly number[]> {
@@ -99,26 +108,41 @@ export async function rerunChunks(
     )
   const recipe = JSON.parse(recipeText) as JobRecipe
   const { lines } = sample
+  const isUnassembled = 'builtin' in recipe.assembler && recipe.assembler.builtin === 'passthrough'
   const apps = [...new Set(lines.map(({ app = 0 }) => app))].map(appIndex => ({
     recipe: specOfApp(recipe, appIndex),
     lines: lines.filter(({ app = 0 }) => app === appIndex)
   }))
   for (const { recipe: of } of apps) {
     checkComparable(of)
-    if (usesBuiltinComparator(of.app.manifest) || recipe.config.tolerance !== undefined)
-      frontend.say('this job compared results by content: equal bytes confirm a result, but other bytes prove nothing')
+    const settings = contentSettingsOf(of)
+    if (settings !== undefined) frontend.say(comparisonNotice(settings, isUnassembled, outputs))
     await approveOnce(frontend, file, networkCapabilities(of.app))
   }
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-rerun-'))
   try {
     const inputs = await inputFiles(recipe, lines, sources, dir)
     for (const app of apps) {
-      const runner = await openRunner(frontend, app.recipe, statement, await appFiles(app.recipe.app, sources), sources)
+      const { files, manifest } = await appFiles(app.recipe.app, sources)
+      const settings = isUnassembled ? contentSettingsOf(app.recipe) : undefined
+      const content = settings && outputs && { settings, outputs, chunks: statement.chunks, dir: join(dir, 'result') }
+      if (content !== undefined) await approveOnce(frontend, file, throughCapabilities(content.settings, manifest))
+      const runner = await openRunner(frontend, app.recipe, statement, files, sources)
       try {
-        for (const line of app.lines) {
-          const ofChunk = hex(chunkSeed({ seed, spec: app.recipe }, line.chunk, line.inputHash))
-          await rerunChunk(frontend, runner, line, inputs.get(line.chunk), ofChunk, problems)
-        }
+        await withRunComparer(runner.through, undefined, async compare => {
+          for (const line of app.lines) {
+            const ofChunk = hex(chunkSeed({ seed, spec: app.recipe }, line.chunk, line.inputHash))
+            const problem = await rerunChunk(
+              frontend,
+              runner,
+              line,
+              inputs.get(line.chunk),
+              ofChunk,
+              content && { ...content, compare }
+            )
+            if (problem !== undefined) problems.add(`chunk ${line.chunk}`, problem)
+          }
+        })
       } finally {
         await runner.close()
       }
@@ -130,9 +154,9 @@ export async function rerunChunks(
 }
 
 /** @throws NS_E_USAGE for an app whose results may differ from run to run */
-function checkComparable({ app }: JobRecipe): void {
-  const { determinism, name } = app.manifest
-  if (determinism === 'bitwise' || determinism === 'class' || usesBuiltinComparator(app.manifest)) return
+function checkComparable(recipe: JobRecipe): void {
+  const { determinism, name } = recipe.app.manifest
+  if (determinism === 'bitwise' || determinism === 'class' || contentSettingsOf(recipe) !== undefined) return
   throw new NightshiftError(
     'NS_E_USAGE',
     `${name} is ${determinism}: another run may give other bytes and still be right, so comparing them proves nothing`,
@@ -140,29 +164,61 @@ function checkComparable({ app }: JobRecipe): void {
   )
 }
 
+function comparisonNotice(settings: CompareSettings, isUnassembled: boolean, outputs: Outputs | undefined): string {
+  if (isUnassembled && outputs !== undefined) return `comparing by content, as the job did: ${JSON.stringify(settings)}`
+  return (
+    'this job compared results by content: equal bytes confirm a result, but other bytes prove nothing. ' +
+    (isUnassembled
+      ? 'Add --outputs DIR to compare as it did'
+      : 'Its assembler did not keep the results to compare with')
+  )
+}
+
+interface ContentComparison {
+  readonly settings: CompareSettings
+  readonly outputs: Outputs
+  readonly chunks: number
+  /** for the files of one rerun */
+  readonly dir: string
+  readonly compare: RunComparer
+}
+
+/** Returns the problem, if there is one. */
 async function rerunChunk(
   frontend: Frontend,
   runner: ChunkRunner,
   line: ChunkLine,
   input: ChunkInput | undefined,
   seed: string,
-  problems: Problems
-): Promise<void> {
-  if (input?.sha256 !== line.inputHash) {
-    problems.add(`chunk ${line.chunk}`, 'the input given here is not the one it ran on')
-    return
-  }
+  content: ContentComparison | undefined
+): Promise<string | undefined> {
+  if (input?.sha256 !== line.inputHash) return 'the input given here is not the one it ran on'
   frontend.say(`running chunk ${line.chunk} again`)
-  const result = await runner.run(line, input, seed)
-  if (result !== line.resultHash)
-    problems.add(
-      `chunk ${line.chunk}`,
-      `this run gave ${result.slice(0, 12)}, the receipt says ${line.resultHash?.slice(0, 12) ?? 'nothing'}`
-    )
+  if (content !== undefined) {
+    await rm(content.dir, { recursive: true, force: true })
+    await mkdir(content.dir)
+  }
+  const files = await runner.run(line, input, seed, content?.dir)
+  if (typeof files === 'string') return `this run gave no result (${files})`
+  const result = resultHash({ exitCode: 0, files })
+  if (result === line.resultHash) return undefined
+  const byBytes = `this run gave ${result.slice(0, 12)}, the receipt says ${line.resultHash?.slice(0, 12) ?? 'nothing'}`
+  if (content === undefined) return byBytes
+  const accepted = acceptedResult(content.outputs, line, content, files)
+  if (accepted === undefined) return `${byBytes}, and the outputs have other files for it`
+  const comparison = await content.compare(content.settings, accepted, { dir: content.dir, files })
+  if (comparison.largest.length > 0)
+    return `this run differs from the output: ${describeDifference(comparison.largest[0])}`
+  if (comparison.accepted !== undefined)
+    frontend.say(`largest accepted difference: ${describeAccepted(comparison.accepted)}`)
+  return undefined
 }
 
 /** Reads the app's files from its directory or the coordinator, and verifies them against the recipe's hashes. */
-async function appFiles(app: Block, { app: dir, data }: RerunSources): Promise<readonly InputFile[]> {
+async function appFiles(
+  app: Block,
+  { app: dir, data }: RerunSources
+): Promise<{ files: readonly InputFile[]; manifest?: Manifest }> {
   if (dir !== undefined) {
     const read = await readBlock(dir, 'app')
     const sent = new Set(app.files.map(({ path }) => path))
@@ -175,10 +231,10 @@ async function appFiles(app: Block, { app: dir, data }: RerunSources): Promise<r
       throw new NightshiftError('NS_E_USAGE', `${mismatch} in ${dir} is not the one the job ran`, {
         remedy: 'name the directory of the app as it was when the job ran'
       })
-    return files.map(file => sandboxFile(file, () => read.open(file)))
+    return { files: files.map(file => sandboxFile(file, () => read.open(file))), manifest: read.block.manifest }
   }
   const client = await findCoordinator(data)
-  return await Promise.all(
+  const files = await Promise.all(
     app.files.map(async file => {
       const parts: Uint8Array[] = []
       for await (const part of await client.download(file, 0)) parts.push(part)
@@ -188,6 +244,7 @@ async function appFiles(app: Block, { app: dir, data }: RerunSources): Promise<r
       return { path: file.path, size: file.size, content }
     })
   )
+  return { files }
 }
 
 /**
@@ -280,8 +337,9 @@ async function save(data: AsyncIterable<Uint8Array>, hostPath: string): Promise<
 }
 
 interface ChunkRunner {
-  /** returns the hash of the result */
-  readonly run: (line: ChunkLine, input: ChunkInput, seed: string) => Promise<string>
+  /** Returns the result's files, which it saves in `out`, or why there are none. */
+  readonly run: (line: ChunkLine, input: ChunkInput, seed: string, out?: string) => Promise<readonly FileRef[] | string>
+  readonly through: BlockSandbox['through']
   readonly close: () => Promise<void>
 }
 
@@ -305,7 +363,7 @@ async function openRunner(
       { remedy: 'load the image with the digest the receipt names' }
     )
   }
-  const run = async ({ chunk, reused }: ChunkLine, { size, hostPath }: ChunkInput, seed: string): Promise<string> => {
+  const run: ChunkRunner['run'] = async ({ chunk, reused }, { size, hostPath }, seed, out) => {
     const files: FileRef[] = []
     const jobId = reused?.job ?? statement.job
     const outcome = await runner.run({
@@ -320,10 +378,12 @@ async function openRunner(
         hidesPosition: ignoresPosition(recipe)
       },
       collect: async file => {
-        files.push({ path: file.path, size: file.size, sha256: await sha256Of(file.data) })
+        if (out !== undefined) await saveBelow(file, out)
+        const sha256 = out === undefined ? await sha256Of(file.data) : await fileSha256(join(out, file.path))
+        files.push({ path: file.path, size: file.size, sha256 })
       }
     })
-    return outcome.ok ? resultHash({ exitCode: 0, files }) : `no result (${outcome.code}: ${outcome.message})`
+    return outcome.ok ? files : `${outcome.code}: ${outcome.message}`
   }
-  return { run, close: runner.close }
+  return { run, through: runner.through, close: runner.close }
 }

@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { readBlock } from '../../../src/data/blocks/block-directory.ts'
 import { ChunkSample, rerunChunks } from '../../../src/sdk/receipts/rerun.ts'
+import type { Outputs } from '../../../src/sdk/receipts/rerun-comparison.ts'
 import type { Block } from '../../../src/model/block.ts'
 import { resultHash } from '../../../src/model/files.ts'
 import type { JobStatement } from '../../../src/verification/job-receipt.ts'
@@ -38,16 +39,16 @@ describe.runIf(process.platform === 'linux')('receipt rerun with a local app', (
   })
 
   /** Counts the problems in a receipt claiming that `app` produced `result`. */
-  async function rerun(app: Block, result: string): Promise<number> {
+  async function rerun(app: Block, result: string, outputs?: Outputs): Promise<number> {
     const files = [{ path: 'out', size: result.length, sha256: sha256(result) }]
     const sample = new ChunkSample(1, '')
     const hashes = { inputHash: sha256(CHUNK), resultHash: resultHash({ exitCode: 0, files }) }
     sample.offer({ chunk: 0, state: 'decided', ...hashes, by: [], executions: 1 })
     const statement = { job: ID, seed: 'seed', chunks: 1 } as JobStatement
-    const recipeText = JSON.stringify({ ...simulatedJob(ID).spec, app })
+    const recipeText = JSON.stringify({ ...simulatedJob(ID).spec, app, assembler: { builtin: 'passthrough' } })
     const sources = { app: join(dir, 'mine'), chunks: dir, allowProcessIsolation: true }
     const problems = new Problems()
-    await rerunChunks(TERMINAL, sample, { file: dir, statement, recipeText }, sources, problems)
+    await rerunChunks(TERMINAL, sample, { file: dir, statement, recipeText, outputs }, sources, problems)
     return problems.count
   }
 
@@ -55,6 +56,29 @@ describe.runIf(process.platform === 'linux')('receipt rerun with a local app', (
 
   it('distinguishes a correct result from a forged one', async () => {
     expect([await rerun(own, 'right'), await rerun(own, 'forged')]).toEqual([0, 1])
+  })
+
+  describe('of a job that compared by content', () => {
+    /** Counts the problems in a receipt whose only output is `result`. */
+    async function rerunByContent(compare: object, result: string): Promise<number> {
+      const outputs = {
+        dir: await folder({ out: result }),
+        files: [{ path: 'out', size: result.length, sha256: sha256(result) }]
+      }
+      return await rerun(changed({ determinism: 'fuzzy', compare }), result, outputs)
+    }
+
+    it('accepts what its rules accept', async () => {
+      const compare = { out: { through: "grep -av '^#' {}" } }
+      expect(await rerunByContent(compare, '# yesterday\nright')).toBe(0)
+      expect(await rerunByContent(compare, '# yesterday\nforged')).toBe(1)
+    })
+
+    it('needs approval for a command that only the receipt names', async () => {
+      await expect(rerunByContent({ out: { through: 'echo same' } }, 'forged')).rejects.toMatchObject({
+        code: 'NS_E_ISOLATION'
+      })
+    })
   })
 
   it('ignores hidden files that the job did not include', async () => {

@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process'
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
@@ -61,4 +61,9 @@ it.each(['a.h5', 'a.nc'])('takes each variable of %s for a column of that name',
   const [base, noise] = ['base', 'noise'].map(version => printed(command, version, name))
   const { largest } = await compare(name, base!, noise!, undefined, { '*': { columns: { values: { relative: 0 } } } })
   expect(largest).toMatchObject([{ noise: [{ column: 'values' }] }])
+})
+
+it('has tested every format that the manual names', () => {
+  const [, named = ''] = /^\| (.*) and \[others\]\(through\.md\)/m.exec(readFileSync('docs/comparing.md', 'utf8')) ?? []
+  expect(Object.values(THROUGH_COMMANDS).map(({ title }) => title)).toEqual(expect.arrayContaining(named.split(', ')))
 })
