@@ -102,9 +102,11 @@ export class ContainerExecutor implements Executor {
   /** see `CONTAINERS_UNKILLABLE` */
   #canKillAll = false
   #failure: Exposure | undefined
+  #needsCgroups: boolean
 
   constructor(options: ContainerExecutorOptions) {
     this.#options = options
+    this.#needsCgroups = options.needsCgroups === true
     this.#log = options.log ?? (() => undefined)
     this.#mark = processMark() ?? `${process.pid}-0`
     this.#slots = new Limiter(options.slots)
@@ -144,13 +146,17 @@ export class ContainerExecutor implements Executor {
     }
   }
 
+  /** Changes the option `needsCgroups`. */
+  requireCgroups(isRequired: boolean): void {
+    this.#needsCgroups = isRequired
+  }
+
   /** Why these containers are unsafe for other people's apps. Valid after the self-test. */
   get exposure(): Exposure | undefined {
     if (this.#options.ofOthers !== true) return CONTAINERS_NOT_OPTED_IN
     const workspace = this.#workspace
     if (this.#direct !== undefined && !this.#hasNetworkNamespaces) return NO_NETWORK_NAMESPACE
-    if (workspace === undefined)
-      return this.isSampled && this.#options.needsCgroups === true ? SAMPLING_NOT_OPTED_IN : undefined
+    if (workspace === undefined) return this.isSampled && this.#needsCgroups ? SAMPLING_NOT_OPTED_IN : undefined
     if (!this.#canKillAll) return CONTAINERS_UNKILLABLE
     return workspace.engine.info.limitsMemory && workspace.sockets.isEnforced ? undefined : ENGINE_WITHOUT_LIMITS
   }
@@ -291,6 +297,10 @@ export class ContainerExecutor implements Executor {
       return {
         id: Id.slice('sha256:'.length),
         pulled: (RepoDigests ?? []).length > 0 && this.#workspace.engine.info.name === 'docker',
+        digests:
+          this.#workspace.engine.info.usesContainerd === true
+            ? (RepoDigests ?? []).map(name => name.replace(/.*@/, ''))
+            : undefined,
         save: async signal => (await abortable(image.get(), signal)) as unknown as AsyncIterable<Uint8Array>
       }
     } catch (error) {

@@ -36,6 +36,8 @@ export interface EngineInfo {
   readonly dataDir: string
   /** set if Docker uses containerd's image store, which does not move with Docker's data root */
   readonly containerdDir?: string | undefined
+  /** whether Docker keeps its images in the containerd store */
+  readonly usesContainerd?: boolean
 }
 
 export interface ContainerEngine {
@@ -108,6 +110,7 @@ export async function connectEngine(socket: string, signal: AbortSignal): Promis
         architecture: String(version.Arch),
         dataDir: info.DockerRootDir ?? '',
         // rootless Docker runs its own containerd
+        usesContainerd,
         containerdDir: usesContainerd && !rootless ? await containerdRootDir() : undefined
       }
     }

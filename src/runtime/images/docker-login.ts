@@ -17,13 +17,14 @@ const ConfigSchema = Type.Partial(
   })
 )
 const HelperAnswer = Type.Object({ Username: Type.String(), Secret: Type.String() })
+const DOCKER_HUB = 'https://index.docker.io/v1/'
 const HELPER_TIMEOUT_MS = 30_000
 
 /**
  * Finds what `docker login` has stored for a registry. The login is read only when the returned function is called,
- * since a credential helper may ask to unlock a keyring.
+ * since a credential helper may ask to unlock a keyring. It returns undefined if the general store has none.
  */
-export function findDockerLogin(registry: string): (() => Promise<Credentials>) | undefined {
+export function findDockerLogin(registry: string): (() => Promise<Credentials | undefined>) | undefined {
   const file = join(process.env['DOCKER_CONFIG'] || join(homedir(), '.docker'), 'config.json')
   const config = tryParseJson(tryReadText(file) ?? '')
   if (!Value.Check(ConfigSchema, config)) return undefined
@@ -31,12 +32,16 @@ export function findDockerLogin(registry: string): (() => Promise<Credentials>) 
     Object.entries(table).find(([server]) => registryOf(server) === registry)
   const stored = entryIn(config.auths)
   const [server, helper] = entryIn(config.credHelpers) ?? [stored?.[0], config.credsStore]
-  if (server !== undefined && helper !== undefined && helper !== '') return async () => await askHelper(helper, server)
+  if (helper !== undefined && helper !== '') {
+    if (server !== undefined) return async () => await askHelper(helper, server)
+    // a store such as Amazon's has logins that no `docker login` has listed
+    return async () => await askHelper(helper, registry === 'docker.io' ? DOCKER_HUB : registry).catch(() => undefined)
+  }
   const [, username, token] = /^([^:]+):(.+)$/s.exec(Buffer.from(stored?.[1].auth ?? '', 'base64').toString()) ?? []
   return username === undefined || token === undefined ? undefined : async () => ({ username, token })
 }
 
-/** Docker stores a host or a URL, and Docker Hub as `https://index.docker.io/v1/`. */
+/** Docker stores a host or a URL, and Docker Hub as `DOCKER_HUB`. */
 function registryOf(server: string): string {
   return server
     .replace(/^https?:\/\//, '')

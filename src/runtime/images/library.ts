@@ -8,7 +8,7 @@ import type { DurableBlobStore, Store } from '../../model/services.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
 import { packArchive, readArchive } from './archive.ts'
 import { formatReference, type ImageReference, parseReference } from './references.ts'
-import { type Credentials, isLoopback, RegistryClient } from './registry.ts'
+import { type Credentials, isLoopback, RateLimited, RegistryClient } from './registry.ts'
 import { withProgress, type Pull, pullVariant } from './pull.ts'
 import { findDockerLogin } from './docker-login.ts'
 
@@ -23,9 +23,11 @@ const MAX_FETCHED_LAYERS = 4096
 export interface LocalImage {
   /** whether the engine pulled it, so that a registry has it under this name */
   readonly pulled: boolean
+  /** set where built images count as pulled too, as in Docker's containerd store: its manifest digests */
+  readonly digests?: readonly string[] | undefined
   /** returns the image in the form of `docker save` */
   readonly save: (signal: AbortSignal) => Promise<AsyncIterable<Uint8Array>>
-  /** hex hash of its config */
+  /** hex hash of its config, or of its manifest in the containerd store */
   readonly id: string
 }
 
@@ -54,6 +56,8 @@ interface StoredImage {
   readonly usedAt: number
   /** pulled with the owner's Docker login, so that it does not exist for other users */
   readonly isOwners?: true
+  /** see `LocalImage.id` */
+  readonly engineId?: string
 }
 
 interface EnsureOptions {
@@ -112,9 +116,9 @@ export class ImageLibrary {
     const mayLogIn = options.isForOwner === true && options.credentials === undefined
     const login = mayLogIn ? findDockerLogin(reference.registry) : undefined
     // A public image is pulled without the login, so that workers and other users may have it too.
-    const needsLogin = login !== undefined && (await client.currentDigest(reference, options.signal)) === 'refused'
+    const isRefused = login !== undefined && (await client.currentDigest(reference, options.signal)) === 'refused'
     const canOnlyBePublic =
-      !needsLogin && local === undefined && (cached === undefined || cached.image.registry === true)
+      !isRefused && local === undefined && (cached === undefined || cached.image.registry === true)
     if (options.onlyOwn === true && canOnlyBePublic)
       throw new NightshiftError('NS_E_IMAGE', `this coordinator has no image ${full} of its own`, {
         remedy: 'leave "onlyOwn" out to get it from its registry'
@@ -128,10 +132,20 @@ export class ImageLibrary {
       )
     }
     try {
-      if (!needsLogin) return await this.#fromRegistry(client, reference, cached, options)
-      const credentials = await login()
-      const loggedIn = new RegistryClient(reference.registry, credentials)
-      return await this.#fromRegistry(loggedIn, reference, cached, { ...options, credentials, isOwners: true })
+      const pull = async (credentials: Credentials | undefined): Promise<Image> => {
+        const asking = credentials === undefined ? client : new RegistryClient(reference.registry, credentials)
+        if (local !== undefined && (await this.#differsFromRegistry(local, asking, reference, options.signal)))
+          return await this.#fromEngine(full, local, cached, options)
+        const given = credentials === undefined ? options : { ...options, credentials, isOwners: true as const }
+        return await this.#fromRegistry(asking, reference, cached, given)
+      }
+      if (isRefused) return await pull(await login())
+      return await pull(undefined).catch(async (error: unknown) => {
+        // anonymous pulls are limited by address, which a campus shares
+        const credentials = error instanceof RateLimited ? await login?.() : undefined
+        if (credentials === undefined) throw error
+        return await pull(credentials)
+      })
     } catch (error) {
       options.signal.throwIfAborted()
       const canFallBack =
@@ -142,6 +156,21 @@ export class ImageLibrary {
         ? await this.#touch(cached as StoredImage)
         : await this.#fromEngine(full, local, cached, options)
     }
+  }
+
+  /** True for an image that was rebuilt since it was pushed, or pulled long ago. `docker run` would use it too. */
+  async #differsFromRegistry(
+    { digests }: LocalImage,
+    client: RegistryClient,
+    reference: ImageReference,
+    signal: AbortSignal
+  ): Promise<boolean> {
+    if (digests === undefined || digests.includes((await client.currentDigest(reference, signal)) ?? '')) return false
+    this.#options.log(
+      `this machine's Docker has another ${formatReference(reference)} than its registry, and that one is used; ` +
+        '"docker pull" gets the registry\'s'
+    )
+    return true
   }
 
   /** Imports an archive as `name`. Its embedded name is ignored, since it could shadow an image that jobs use. */
@@ -168,6 +197,11 @@ export class ImageLibrary {
     const config = await buffer(Readable.from(this.#options.blobs.open(image.config.sha256)))
     return packArchive(image, image.reference, { config, layer: part => this.part(part), signal })
       .stream as unknown as AsyncIterable<Uint8Array>
+  }
+
+  /** @throws NS_E_IMAGE if it is not stored */
+  async get(name: string): Promise<Image> {
+    return (await this.#find(name)).image
   }
 
   async remove(name: string): Promise<void> {
@@ -209,7 +243,8 @@ export class ImageLibrary {
     cached: StoredImage | undefined,
     { signal, onProgress }: EnsureOptions
   ): Promise<Image> {
-    if (cached !== undefined && cached.image.config.sha256 === local.id) return await this.#touch(cached)
+    if (cached !== undefined && [cached.image.config.sha256, cached.engineId].includes(local.id))
+      return await this.#touch(cached)
     const { blobs, maxBytes, architecture } = this.#options
     const {
       config,
@@ -218,7 +253,7 @@ export class ImageLibrary {
       unpackedBytes
     } = await readArchive(withProgress(await local.save(signal), onProgress), blobs, { maxBytes, architecture, signal })
     const image: Image = { reference: full, config, layers: [...layers], architecture: made, unpackedBytes }
-    await this.#storeAndEvict({ image, origin: 'engine', usedAt: this.#options.now() })
+    await this.#storeAndEvict({ image, origin: 'engine', usedAt: this.#options.now(), engineId: local.id })
     return image
   }
 

@@ -16,6 +16,8 @@ import { formatReference, type ImageReference } from './references.ts'
 import { DOWNLOAD_CAP } from '../../util/limits/bandwidth.ts'
 
 /** Registry credentials. Never logged or stored with a job. */
+export class RateLimited extends NightshiftError {}
+
 export interface Credentials {
   readonly username: string
   readonly token: string
@@ -179,9 +181,8 @@ export class RegistryClient {
       )
     }
     if (status === 429)
-      return new NightshiftError('NS_E_UNREACHABLE', `the registry ${this.#host} limits the rate of pulls (429)`, {
-        remedy:
-          'try again later; a login often raises the limit: "private_image", "username" and "token" in platform_config'
+      return new RateLimited('NS_E_UNREACHABLE', `the registry ${this.#host} limits the rate of pulls (429)`, {
+        remedy: `try again later; a login often raises the limit: as the coordinator's owner, run "docker login ${this.#host}" on its machine`
       })
     if (status === 404)
       return new NightshiftError('NS_E_IMAGE', `the registry ${this.#host} has no ${path}`, {

@@ -1,10 +1,11 @@
 import { chmod } from 'node:fs/promises'
 import { join } from 'node:path'
+import { Readable } from 'node:stream'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { imageFor } from '../../../src/model/machine.ts'
 import { findDockerLogin } from '../../../src/runtime/images/docker-login.ts'
-import { ImageLibrary } from '../../../src/runtime/images/library.ts'
-import { makeImage, tar } from '../../containers/support/image.ts'
+import { ImageLibrary, type LocalImage } from '../../../src/runtime/images/library.ts'
+import { archiveOf, makeImage, tar } from '../../containers/support/image.ts'
 import { type Login, NO_REGISTRY, Registry } from '../../containers/support/registry.ts'
 import { Bench } from '../../coordinator/support.ts'
 import { folder } from '../../support/folder.ts'
@@ -14,7 +15,7 @@ const auth = btoa('ada:se:cret')
 const imageOf = async (content: string, architecture = 'amd64') =>
   makeImage([await tar([{ name: 'a', content }])], { architecture })
 
-async function setUp(login?: Login) {
+async function setUp(login?: Login, local?: () => Promise<LocalImage>) {
   const [bench, registry] = [await Bench.open(), await Registry.start(await folder(), login)]
   onTestFinished(async () => {
     await registry.stop()
@@ -24,6 +25,7 @@ async function setUp(login?: Login) {
   const library = new ImageLibrary({
     blobs,
     store,
+    local,
     architecture: 'amd64',
     maxBytes: 1e6,
     quotaBytes: 1e9,
@@ -75,6 +77,7 @@ describe.skipIf(NO_REGISTRY)('a pull', () => {
   it.each([
     ['a stored login', (host: string) => ({ auths: { [host]: { auth } } })],
     ['a credential store', (host: string) => ({ auths: { [host]: {} }, credsStore: 'test' })],
+    ['a store without a list of registries', () => ({ credsStore: 'test' })],
     ['a credential helper', (host: string) => ({ credHelpers: { [host]: 'test' }, credsStore: 'absent' })]
   ])('uses %s of Docker for the owner only, also once the image is cached', async (_, configOf) => {
     const { registry, library, name } = await setUp({ user: 'ada', password: 'se:cret' })
@@ -83,6 +86,39 @@ describe.skipIf(NO_REGISTRY)('a pull', () => {
     expect(await library.ensure(name, { signal, isForOwner: true })).not.toHaveProperty('registry')
     for (const isForGuest of [true, false])
       await expect(library.ensure(name, { signal, isForGuest })).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
+  })
+
+  it('is repeated with the login if anonymous pulls are rate limited', async () => {
+    const { registry, library, name } = await setUp({ user: 'ada', password: 'se:cret' })
+    const image = await imageOf('limited')
+    await registry.push(image, 'box', '1')
+    await configureDocker({ auths: { [registry.host]: { auth } } })
+    // like Docker Hub, which counts no HEAD request
+    const { fetch } = globalThis
+    let anonymous = 0
+    vi.stubGlobal('fetch', async (...args: Parameters<typeof fetch>) =>
+      ++anonymous <= 2 ? new Response(null, { status: anonymous === 1 ? 200 : 429 }) : await fetch(...args)
+    )
+    onTestFinished(() => void vi.unstubAllGlobals())
+    expect((await library.ensure(name, { signal, isForOwner: true })).config).toEqual(image.image.config)
+  })
+
+  it('reports a missing image, not a store that has no login for it', async () => {
+    const { library, name } = await setUp()
+    await configureDocker({ credsStore: 'absent' })
+    await expect(library.ensure(name, { signal, isForOwner: true })).rejects.toThrow(/has no box/)
+  })
+
+  it.each([true, false])("prefers an image of Docker's containerd store that was rebuilt: %s", async isRebuilt => {
+    const [pushed, built] = [await imageOf('pushed'), await imageOf('rebuilt')]
+    const digests: string[] = []
+    const save = async () => Readable.from([await archiveOf(built, 'box:1')])
+    const { registry, library, name } = await setUp(undefined, () =>
+      Promise.resolve({ id: 'manifest', pulled: true, digests, save })
+    )
+    const digest = await registry.push(pushed, 'box', '1')
+    digests.push(isRebuilt ? `sha256:${'1'.repeat(64)}` : digest)
+    expect((await library.ensure(name, { signal })).config).toEqual((isRebuilt ? built : pushed).image.config)
   })
 
   it('leaves a public image public despite a login', async () => {
