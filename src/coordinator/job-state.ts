@@ -464,6 +464,9 @@ export interface LiveState {
   isTooLargeHere?: true
   /** chunks queued for a reference run between the scans of a large pool */
   readonly referenceQueue: Set<number>
+  /** a worker has committed to a result */
+  hasResult?: true
+  earlyFailure?: EarlyFailure
   /** by worker */
   readonly tallies: Map<string, WorkerTally>
   /** numeric classes whose workers take part in another; see verification/collusion/guest-classes.ts */
@@ -479,6 +482,22 @@ export interface LiveState {
   readonly staleChecks: Set<number>
   /** chunks awaiting the result checker, with the earliest time to run it */
   readonly resultChecksDue: Map<number, number>
+}
+
+/** Failures of the app before a job's first result; see verification/pipeline/early-failure.ts. */
+export interface EarlyFailure {
+  /** the settings under which they happened */
+  readonly spec: JobSpec
+  readonly reason: Reason
+  /** the first chunks that failed with its code */
+  readonly first: Set<number>
+  /** the other ones; they are not in `needsAttempt` */
+  readonly deferred: Set<number>
+  readonly hosts: Set<string>
+  /** more hosts have failed than can collude */
+  isCredible?: true
+  /** nothing else was left to run, so no more retries are deferred */
+  isMakingUp?: true
 }
 
 /** An announcement that was unanswered when its round closed. */

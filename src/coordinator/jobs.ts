@@ -6,6 +6,7 @@ import { predecessorPending, type Readiness } from '../model/pipeline.ts'
 import { Median } from '../util/median.ts'
 import { policyOf } from '../verification/worker-reputation.ts'
 import { attemptsIn } from './attempt.ts'
+import { reviewEarlyFailure } from './verification/pipeline/early-failure.ts'
 import type { CoordinatorEvent } from './events.ts'
 import { continueIngest } from './ingest.ts'
 import { appTerms } from './job-app.ts'
@@ -139,6 +140,7 @@ export function startRunning(
 export function advanceJob(turn: Turn, job: Job): void {
   const { record } = job
   if (record.state !== 'RUNNING' && record.state !== 'STALLED') return
+  reviewEarlyFailure(turn, job)
   if (record.verified + record.failed < record.chunkCount || job.late.size > 0) return
   if (record.doubted !== undefined) return
   // the receipt names the input by its hash

@@ -61,6 +61,15 @@ export function failedChunkRemedy(record: JobRecord, { index: chunk, attempts }:
   ].join('\n    ')
 }
 
+/** For a job that still runs, and whose chunks fail with this code. */
+export function runningJobRemedy({ id, spec }: JobRecord, chunk: number, code: ReasonCode): string {
+  const update = `nightshift job update ${id}`
+  if (code === 'TIMEOUT' && spec.config.taskTimeout < MAX_TASK_TIMEOUT_S)
+    return `give them more time: ${update} --task-timeout ${longer(spec.config.taskTimeout, MAX_TASK_TIMEOUT_S)}`
+  if (code === 'MEMORY_EXCEEDED') return `give them more memory: ${update} --memory ${2 * appLimits(spec).memoryMiB}M`
+  return `see why with "nightshift job logs ${id} --chunk ${chunk}", and stop the job with "nightshift job abort ${id}"`
+}
+
 /** Adds the way to continue a failed job to a remedy that has none. */
 export function withRetry({ id }: JobRecord, remedy: string | undefined): string {
   const retry = `nightshift job retry ${id}`

@@ -303,3 +303,6 @@ export interface JobSummary extends Pick<JobView, 'user' | 'state' | 'createdAt'
   readonly endedAt?: number | undefined
   readonly after?: readonly string[] | undefined
 }
+
+/** How the warning begins that a job's first chunks have failed. Clients show it at once. */
+export const EARLY_FAILURE_WARNING = 'the first chunks have failed alike'

@@ -22,6 +22,8 @@ import { requireJobQuota } from './memory-quota.ts'
 import type { StepContent } from './content/job-locks.ts'
 import { type EngineRun, processLimits, runEngine } from './run-engine.ts'
 import { scanInput } from './scan-input.ts'
+import { ignoresPosition } from '../../model/chunk-position.ts'
+import { EqualChunks } from './equal-chunks.ts'
 import { acquireUserPermit } from './user-permits.ts'
 import { postReusedResults } from './reuse.ts'
 
@@ -40,6 +42,7 @@ export async function partitionJob(io: CoordinatorIo, job: Job, run: number, sig
   try {
     const usualBytes = defaultChunkBytes(io, record.spec)
     const warnings = new Warnings()
+    const equal = ignoresPosition(record.spec) ? new EqualChunks() : undefined
     let count = 0
     let pending: ChunkRef[] = []
     const postPending = (): void => {
@@ -52,11 +55,13 @@ export async function partitionJob(io: CoordinatorIo, job: Job, run: number, sig
     for await (const chunk of jobChunks(io, job, content, { signal, usualBytes, warn: warnings.warn })) {
       signal.throwIfAborted()
       pending.push(chunk)
+      equal?.add(chunk, count)
       checkCount(++count)
       if (pending.length >= EVENT_CHUNKS) postPending()
     }
     signal.throwIfAborted()
     postPending()
+    if (equal?.warning !== undefined) warnings.warn(equal.warning)
     if (count === 0) throw noChunks('the partitioner made no chunk')
     const notReused = await postReusedResults(io, job, { run, content, signal })
     const revisions = record.spec.revisions?.length ?? 0

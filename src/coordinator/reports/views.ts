@@ -1,4 +1,5 @@
 import { requirementWarnings } from '../../model/device-requirements.ts'
+import { earlyFailureWarning } from '../verification/pipeline/early-failure.ts'
 import { peerAccount } from '../../ledger/accounts.ts'
 import type { Calibrations } from '../../market/estimate.ts'
 import { formatByc } from '../../model/bytechip.ts'
@@ -98,6 +99,7 @@ function warningsOf(state: CoordinatorState, job: Job, now: number): readonly st
     ...partitionerWarnings,
     ...assemblerWarnings,
     ...missingChunks(record),
+    ...[earlyFailureWarning(job)].filter(text => text !== undefined),
     ...checkpointWarnings(record),
     ...verificationWarnings(state, job, now)
   ]

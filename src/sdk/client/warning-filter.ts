@@ -1,4 +1,4 @@
-import type { JobView } from '../../model/job.ts'
+import { EARLY_FAILURE_WARNING, type JobView } from '../../model/job.ts'
 
 /** Warnings name the latest chunk that differed, so they change all the time. */
 const MAX_EARLY_WARNINGS = 6
@@ -10,8 +10,9 @@ export class WarningFilter {
 
   /** Those on which the owner can still act. The others contain counts that change until the end. */
   urgent({ warnings, verification: { suspect, differences }, reuse }: JobView): readonly string[] {
-    if (!suspect && differences === undefined && reuse?.chunks === undefined) return []
+    const areAllUrgent = suspect || differences !== undefined || reuse?.chunks !== undefined
     return warnings.filter(text => {
+      if (!areAllUrgent && !text.startsWith(EARLY_FAILURE_WARNING)) return false
       const [command] = /nightshift job update .*/.exec(text) ?? []
       const isNew =
         command === undefined

@@ -190,7 +190,11 @@ export class CoordinatorAudit {
         where('nothing settles it')
       )
     if (chunk.index < job.freshFrom && attemptsWanted(chunk) > 0)
-      must(job.needsAttempt.has(chunk.index), 'no chunk is lost', where('nothing offers it'))
+      must(
+        job.needsAttempt.has(chunk.index) || job.live.earlyFailure?.deferred.has(chunk.index) === true,
+        'no chunk is lost',
+        where('nothing offers it')
+      )
     if (chunk.state === 'DECIDED' || chunk.state === 'FAILED')
       must(!open && !job.needsAttempt.has(chunk.index), 'no finished chunk runs again', where('it is open'))
   }

@@ -40,6 +40,7 @@ import {
 import { othersMayCome, spansRecentOutage } from '../collusion/votes.ts'
 import { attemptPolicy } from '../attempt-policy.ts'
 import { hitFormerLimit } from '../../scheduling/task.ts'
+import { noteEarlyFailure } from './early-failure.ts'
 import { noteAppFailure } from './exclusions.ts'
 
 interface Failure {
@@ -70,6 +71,7 @@ export function onFailed(turn: Turn, found: AttemptContext, failure: Failure): v
   if (failure.failureClass === 'transport') retryLater(turn, found, 'FAILED', failure.reason)
   else endAttempt(turn, found, 'FAILED', failure.reason)
   if (failure.failureClass === 'app' && attempt.worker !== turn.state.self) noteAppFailure(turn, found)
+  if (failure.failureClass === 'app') noteEarlyFailure(turn, found, failure.reason)
   const failures = attemptsIn(chunk, 'FAILED').length
   chunk.retryAtMs = turn.now + backoff(RETRY, failures, jitter(job, chunk))
   const { hasCredibleFailures } = attemptPolicy(attempt)

@@ -72,6 +72,7 @@ export function noteCommit(turn: Turn, found: AttemptContext, hash: string): Com
   })
   releaseAttemptSlot(turn, found)
   tallyOf(job, attempt.worker).results++
+  job.live.hasResult = true
   // its batch may take long to be accepted, and a machine that fails does so quickly
   if (isAdaptive(job) && attempt.ofNewcomer !== true) noteRunnable(turn, job, found.chunk)
   job.live.deliveredAt.set(hostOf(attempt), turn.now)
