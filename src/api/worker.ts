@@ -136,6 +136,10 @@ function workerRoutes(server: FastifyInstance, node: WorkerNode): void {
     await node.setOwnerCommand({ kind: 'finish' })
     return status()
   })
+  server.post('/v1/owner/lending/reload', async () => {
+    await node.reloadLending()
+    return status()
+  })
   server.post('/v1/owner/drain', async () => {
     await node.drain()
     return status()

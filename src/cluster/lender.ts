@@ -10,7 +10,8 @@ import { runningNode, startBackgroundNode, stopBackgroundNode } from './node-pro
 import { managerOf, removeService, startService } from './service/service-node.ts'
 
 // The worker of `nightshift lend` is this machine's ordinary one, so that status, config, pause, wallet and service
-// apply to it. It reads its coordinators when it starts.
+// apply to it. An idle one is restarted for a change, and so takes the caller's proxy and frees its caches. A busy one
+// applies the change while it runs.
 
 const MIN_ID_SUFFIX_CHARS = 4
 
@@ -36,11 +37,45 @@ export async function requireFreeWorker(): Promise<void> {
 }
 
 /**
- * Stores whom this machine lends to, and restarts its worker with that. With nobody left, the worker ends for good.
+ * Stores whom this machine lends to, and tells its worker. With nobody left, the worker ends for good.
  * @param options.start whether to start a worker that is not running; default true
  * @param options.freesDisk whether to delete the cached images while the worker is stopped
+ * @returns whether running tasks kept the worker from being restarted or stopped
  */
-export async function applyLending(lending: Lending, { start = true, freesDisk = false } = {}): Promise<void> {
+export async function applyLending(lending: Lending, { start = true, freesDisk = false } = {}): Promise<boolean> {
+  if (await reloadIfBusy(lending)) return true
+  await restartWith(lending, start, freesDisk)
+  return false
+}
+
+async function reloadIfBusy(lending: Lending): Promise<boolean> {
+  const dataDir = dataDirectory('worker')
+  const [endpoint, status] = [await runningNode('worker', dataDir), await runningWorkerStatus()]
+  if (endpoint === undefined || status?.lentTo === undefined || status.running.length + status.queued === 0)
+    return false
+  const before = await readLending(dataDir)
+  // the name is part of every connection's handshake
+  if (before === undefined || before.name !== lending.name) return false
+  await writeLending(dataDir, lending)
+  try {
+    await new ApiClient(endpoint, 'worker').post('/v1/owner/lending/reload')
+    return true
+  } catch {
+    // a worker of an earlier release
+    await writeLending(dataDir, before)
+    return false
+  }
+}
+
+/** For a worker that has finished the tasks of its last coordinator. A service needs the file; see `restartWith`. */
+export async function cleanUpLending(dataDir: string): Promise<void> {
+  const { removeCachedImages } = await import('../runtime/containers/remove-images.ts')
+  await removeCachedImages(dataDir)
+  const isUnused = (await readLending(dataDir))?.coordinators.length === 0
+  if (isUnused && (await managerOf('worker', dataDir)) === undefined) await forgetLending(dataDir)
+}
+
+async function restartWith(lending: Lending, start: boolean, freesDisk: boolean): Promise<void> {
   const dataDir = dataDirectory('worker')
   const isLending = (await runningWorkerStatus())?.lentTo !== undefined
   const manager = await managerOf('worker', dataDir)

@@ -98,6 +98,20 @@ export class Dialer {
     }, FAILBACK_INTERVAL_MS).unref()
   }
 
+  /** Configures further peers. */
+  addConfigured(addresses: readonly Multiaddr[]): void {
+    for (const target of targetsOf(addresses)) {
+      const { peer, configured } = target
+      if (peer !== undefined && this.isConfigured(peer)) this.reconfigure(peer, configured)
+      else this.#add(target)
+    }
+  }
+
+  /** Stops dialling a peer. */
+  removeConfigured(peer: string): void {
+    for (const target of this.#targets) if (target.peer === peer) this.#remove(target)
+  }
+
   /** Replaces the configured addresses of a peer, from its next dial on. */
   reconfigure(peer: string, addresses: readonly Multiaddr[]): void {
     for (const target of this.#targets) if (target.peer === peer && !isDiscovered(target)) target.configured = addresses

@@ -337,6 +337,17 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     frames: () => frames,
     peers: () => control.peers(),
     unreached: () => dialer.unreached(),
+    addPeers: texts => {
+      const added = parseAddresses(texts)
+      for (const address of added) policy.allow(address)
+      const relays = added.map(relayOf).filter(relay => !added.some(address => peerOf(address) === relay))
+      for (const relay of relays) if (relay !== undefined && !dialer.isConfigured(relay)) transitRelays.add(relay)
+      dialer.addConfigured(protector === undefined ? withRelays(added) : added)
+    },
+    removePeer: peer => {
+      dialer.removeConfigured(peer)
+      control.close(peer)
+    },
     introductions: () => connected.introductions(),
     send: (peer, message) => control.send(peer, message),
     sendBehind: async (peer, message, signal) => await control.sendBehind(peer, message, signal),

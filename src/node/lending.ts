@@ -2,6 +2,7 @@ import { join } from 'node:path'
 import { type Static, Type } from '@sinclair/typebox'
 import { removeFile } from '../fs/remove-tree.ts'
 import { replaceFile } from '../fs/replace-file.ts'
+import { dialAddresses } from '../model/invitation.ts'
 import { readMembership } from './membership-file.ts'
 
 const FILE = 'lending.json'
@@ -36,6 +37,17 @@ export type Lending = Static<typeof LendingSchema>
 export async function readLending(dataDir: string): Promise<Lending | undefined> {
   const remedy = 'remove it, then run "nightshift lend INVITATION" again; your earnings are kept'
   return await readMembership(join(dataDir, FILE), LendingSchema, remedy)
+}
+
+/** What a worker needs to know about the coordinators that it lends to. */
+export function lendingTerms(coordinators: readonly Borrower[]) {
+  return {
+    addresses: coordinators.flatMap(dialAddresses),
+    needsCgroups: coordinators.some(({ needsCgroups }) => needsCgroups === true),
+    lentTo: new Map(
+      coordinators.map(({ peer, name, description, containers }) => [peer, { name, description, containers }])
+    )
+  }
 }
 
 export async function writeLending(dataDir: string, lending: Lending): Promise<void> {

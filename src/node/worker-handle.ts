@@ -22,6 +22,10 @@ export interface WorkerNode {
   /** sets the owner's manual override, or clears it with `null`; resolves once durable */
   readonly setOwnerCommand: (command: OwnerCommand | null) => Promise<void>
   readonly drain: () => Promise<void>
+  /** applies what `nightshift lend` has stored since the start */
+  readonly reloadLending: () => Promise<void>
+  /** Resolves when that has left it no coordinator and no task. */
+  readonly lendingEnded: Promise<void>
   readonly status: () => WorkerStatus
   readonly coordinatorAccounts: () => readonly CoordinatorAccount[]
   /** daily totals, newest first */

@@ -24,6 +24,7 @@ import { finishWorkerTurn, handleWorkerEvent } from '../worker/worker.ts'
 import { CommandWorker } from '../commands/worker/command-worker.ts'
 import { watchStopWarning } from './ephemeral/stop-warning.ts'
 import { EventLoop } from './event-loop.ts'
+import { LendingUpdates } from './lending-updates.ts'
 import { readMeasured } from './machine-watch.ts'
 import { baseTransportOptions } from './node-options.ts'
 import { ownerFile } from './owner-watch.ts'
@@ -210,6 +211,7 @@ function handleOf(
 ): WorkerNode {
   const { transport, loop, history, commands, effectRunner, platforms } = parts
   const { dataDir, ownerSettings } = options
+  const lending = opened.add('lending', new LendingUpdates({ dataDir, state, platforms, transport, loop }))
   return {
     peerId: identity.peerId,
     addresses: transport.addresses,
@@ -221,6 +223,8 @@ function handleOf(
     failed,
     setOwnerCommand: async command => await loop.request({ kind: 'owner', news: { command } }),
     drain: async () => await loop.request({ kind: 'drain' }),
+    reloadLending: async () => await lending.reload(),
+    lendingEnded: lending.ended,
     status: () => workerStatus(state, systemClock.now(), commands.running()),
     coordinatorAccounts: () => coordinatorAccounts(state, systemClock.now()),
     daysOfWork: () => daysOfWork(state),

@@ -74,6 +74,10 @@ export interface Transport {
   readonly peers: () => readonly string[]
   readonly introductions: () => readonly PeerIntroduction[]
   readonly unreached: () => readonly UnreachedPeer[]
+  /** adds multiaddrs of peers to stay connected to */
+  readonly addPeers: (addresses: readonly string[]) => void
+  /** disconnects a configured peer, and dials it no more */
+  readonly removePeer: (peer: string) => void
   /** bytes in and out since the start */
   readonly traffic: () => number
   /** control frames in and out since the start */

@@ -16,10 +16,11 @@ import type { Machine, OwnerUpdate, WorkerState, WorkerTurn } from './state.ts'
 export const OWNER_COMMAND = stored('owner-command').value<OwnerCommand>()
 
 /** Applies new owner rules, a manual command or updated machine usage. */
-export function onOwnerUpdate(turn: WorkerTurn, { rules, seen, command }: OwnerUpdate): void {
+export function onOwnerUpdate(turn: WorkerTurn, { rules, seen, command, lentTo }: OwnerUpdate): void {
   const { owner } = turn.state
   if (rules !== undefined) owner.rules = rules
   if (seen !== undefined) owner.seen = seen
+  if (lentTo !== undefined) turn.state.config = { ...turn.state.config, lentTo }
   freeDisk(turn)
   if (command === null) {
     delete owner.command
@@ -30,7 +31,7 @@ export function onOwnerUpdate(turn: WorkerTurn, { rules, seen, command }: OwnerU
     turn.write(OWNER_COMMAND.put(command))
   }
   updateAllowance(turn)
-  if (rules !== undefined) applyCoordinatorLists(turn)
+  if (rules !== undefined || lentTo !== undefined) applyCoordinatorLists(turn)
 }
 
 /** An honest coordinator may still request a result younger than this. */

@@ -69,7 +69,7 @@ export interface WorkerConfig {
 /** In-memory state between turns. Only what is written to the database survives a restart. */
 export interface WorkerState {
   readonly self: string
-  readonly config: WorkerConfig
+  config: WorkerConfig
   readonly signer: Signer
   extension?: WorkerExtension
   /** connected coordinators */
@@ -282,6 +282,7 @@ export interface OwnerUpdate {
   readonly rules?: OwnerRules
   readonly seen?: Conditions
   readonly command?: OwnerCommand | null
+  readonly lentTo?: WorkerConfig['lentTo']
 }
 
 /** `givenBack`: the task was evicted rather than failed, and its lease is declined. */

@@ -12,6 +12,8 @@ export function idleTransport(self: string): Transport {
     frames: () => 0,
     introductions: () => [],
     unreached: () => [],
+    addPeers: () => undefined,
+    removePeer: () => undefined,
     secrets: () => Promise.resolve({}),
     dialCommands: () => Promise.reject(new Error('no command jobs here')),
     peerLinks: {

@@ -48,7 +48,7 @@ async function lend(given: string | undefined, command: LendCommand): Promise<vo
     name: machineName(command.name ?? before.name ?? '') || undefined,
     coordinators: withBorrower(before.coordinators, accepted?.borrower)
   }
-  if (command.output !== 'json') await announceStart()
+  if (command.output !== 'json') await announceStart(lending.name !== before.name)
   await applyLending(lending)
   await requireNodeBinaries(dataDirectory('worker'))
   const status = await localWorkerStatus(accepted?.borrower.peer)
@@ -71,9 +71,10 @@ async function lend(given: string | undefined, command: LendCommand): Promise<vo
   )
 }
 
-async function announceStart(): Promise<void> {
+async function announceStart(isRenamed: boolean): Promise<void> {
   const isBusy = ((await runningWorkerStatus())?.running.length ?? 0) > 0
-  say(isBusy ? 'a change restarts the worker; its running tasks get half a minute to finish …' : 'starting …')
+  if (!isBusy) say('starting …')
+  else if (isRenamed) say('a new name restarts the worker; its running tasks get half a minute to finish …')
 }
 
 async function currentLending(): Promise<Lending> {
@@ -153,10 +154,11 @@ async function remove(named: string, { output }: CommandOptions): Promise<void> 
   const before = await currentLending()
   const removed = findBorrower(before.coordinators, named)
   const coordinators = before.coordinators.filter(borrower => borrower !== removed)
-  await applyLending({ ...before, coordinators }, { start: false, freesDisk: true })
+  const isBusy = await applyLending({ ...before, coordinators }, { start: false, freesDisk: true })
   printResult(
     output,
     { removed, coordinators },
-    `this machine no longer lends to ${coordinatorLabel(removed.peer, removed.name)}; your earnings there are kept`
+    `this machine no longer lends to ${coordinatorLabel(removed.peer, removed.name)}; your earnings there are kept`,
+    isBusy && '  running tasks are finished first; "nightshift down" ends them'
   )
 }

@@ -1,5 +1,5 @@
-import { coordinatorLabel, dialAddresses } from '../../model/invitation.ts'
-import { readLending } from '../../node/lending.ts'
+import { coordinatorLabel } from '../../model/invitation.ts'
+import { lendingTerms, readLending } from '../../node/lending.ts'
 import type { WorkerOptions } from '../../node/worker-options.ts'
 import type { WorkerStatus } from '../../worker/reports.ts'
 import type { NodeCommand } from './node-command.ts'
@@ -22,17 +22,17 @@ export async function withLending<T extends LendingCommand>(command: T, dataDir:
   const coordinators = lending.coordinators.map(saved =>
     flag === undefined ? saved : { ...saved, containers: flag, needsCgroups: false }
   )
+  const { addresses, needsCgroups, lentTo } = lendingTerms(coordinators)
   return {
     ...command,
     name: command.name ?? lending.name,
-    peer: coordinators.flatMap(dialAddresses),
+    peer: addresses,
     mdns: false,
     dht: false,
-    containersOfOthers: coordinators.some(({ containers }) => containers === true),
-    needsCgroups: coordinators.some(({ needsCgroups }) => needsCgroups === true),
-    lentTo: new Map(
-      coordinators.map(({ peer, name, description, containers }) => [peer, { name, description, containers }])
-    )
+    // `lentTo` has each coordinator's consent, which can be given while the worker runs
+    containersOfOthers: flag !== false,
+    needsCgroups,
+    lentTo
   }
 }
 

@@ -141,6 +141,11 @@ async function runWorker(given: WorkerCommand): Promise<void> {
     ...containerNotice(status)
   ])
   const stopStatusUpdates = usesTextLogs(command) ? printStatusChanges(node, command.mdns || command.dht) : undefined
+  let hasEndedLending = false
+  void node.lendingEnded.then(() => {
+    hasEndedLending = true
+    process.kill(process.pid, 'SIGTERM')
+  })
   await serveUntilStopped({
     say,
     failed: node.failed,
@@ -148,6 +153,7 @@ async function runWorker(given: WorkerCommand): Promise<void> {
     close: async hurry => {
       stopStatusUpdates?.()
       await node.close({ drain: true, hurry })
+      if (hasEndedLending) await (await import('../../cluster/lender.ts')).cleanUpLending(dataDir)
     }
   })
 }
