@@ -61,8 +61,10 @@ export async function planCommands<C extends FilledCommand>(
   mode: CommandMode
 ): Promise<CommandPlan<C>> {
   const { cwd, template, image = '' } = request
-  if (mode !== 'transaction' && request.commands.some(({ checkpointPatterns }) => checkpointPatterns !== undefined))
-    throw checkpointRefusal(mode)
+  if (mode === 'in-place' && request.commands.some(({ checkpointPatterns }) => checkpointPatterns !== undefined))
+    throw new NightshiftError('NS_E_USAGE', '--checkpoint does not apply to --in-place', {
+      remedy: 'leave it out: in place, the files of an interrupted command stay where they are'
+    })
   if (mode === 'isolated' && request.timeoutFactor !== undefined)
     throw new NightshiftError(
       'NS_E_USAGE',
@@ -80,16 +82,6 @@ export async function planCommands<C extends FilledCommand>(
   const plan = new CommandPlan(request, mode, journal)
   if (plan.total === 0 && journal.deferred.size > 0) await plan.settle()
   return plan
-}
-
-function checkpointRefusal(mode: CommandMode): NightshiftError {
-  if (mode === 'in-place')
-    return new NightshiftError('NS_E_USAGE', '--checkpoint does not apply to --in-place', {
-      remedy: 'leave it out: in place, the files of an interrupted command stay where they are'
-    })
-  return new NightshiftError('NS_E_USAGE', '--checkpoint needs your own machines, and a coordinator on this one', {
-    remedy: 'leave out --image, --trust and --isolated; or write an app with platform_config.checkpoint'
-  })
 }
 
 const NOTES_PER_WRITE = 1000

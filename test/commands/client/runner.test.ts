@@ -62,7 +62,7 @@ async function runCommands(
 ): Promise<Ran> {
   const chunks = batchIntoChunks(commands, () => size)
   const baseFiles = (await new FileFinder(home, true).named(base)).flatMap(({ file }) => file ?? [])
-  const app = await mapApp({ name: 'x', entrypoint: 'main.sh' } as Manifest, chunks, baseFiles, {
+  const app = await mapApp({ name: 'x', entrypoint: 'main.sh', platform_config: {} } as Manifest, chunks, baseFiles, {
     token: TOKEN,
     tries: 1,
     clock: true,

@@ -50,12 +50,13 @@ it('logs what a running command has printed, once', async () => {
   )
 })
 
-it('restores the checkpoint of each command, and refuses the option where it cannot work', async () => {
+it('restores the checkpoint of each command, and refuses the option where it has no use', async () => {
   await expectOutput(
     `echo 'echo step >>"$1.ckpt"; [ $(wc -l <"$1.ckpt") = 3 ] || exit 85; echo "$1" done' >go.sh
     map --retries 1 --checkpoint '{}.ckpt' sh go.sh ::: a 'b[1]'
-    map --isolated --checkpoint x true ::: a; echo $?`,
-    ...['a done', 'b[1] done', 2]
+    map --isolated --retries 1 --checkpoint '{}.ckpt' sh go.sh ::: c 'd[1]'
+    map --in-place --checkpoint x true ::: a; echo $?`,
+    ...['a done', 'b[1] done', 'c done', 'd[1] done', 2]
   )
 })
 

@@ -23,7 +23,7 @@ import type { FilledCommand, CommandRequest } from '../types.ts'
 import { type CommandChunk, batchIntoChunks, type IsolatedCommand, mapApp, readParts } from './chunks.ts'
 import { Collector, boundedReason } from './collector.ts'
 import { followChunks, hasHash, type OnChunk } from './follow-chunks.ts'
-import { comparesResults, imageOf, mapManifest } from './manifest.ts'
+import { comparesResults, hasCheckpoints, imageOf, mapManifest } from './manifest.ts'
 import { changedDefaults } from '../../../util/changed-defaults.ts'
 import { checkRows } from '../../../model/coverage.ts'
 import { COMPARISON_SETTINGS } from '../../../model/job-comparison.ts'
@@ -147,7 +147,8 @@ export class ChunkJobs<C extends FilledCommand> {
         remedy: 'use -j1, and begin the command with "sleep"'
       })
     // The log of a chunk tells its commands apart only when it has one.
-    const chunk = this.#request.chunk ?? (this.#session.events.onLiveOutput === undefined ? undefined : 1)
+    const wanted = this.#request.chunk ?? (this.#session.events.onLiveOutput === undefined ? undefined : 1)
+    const chunk = hasCheckpoints(this.#request) ? 1 : wanted
     const trials = TRIALS_PER_SLOT * this.#cluster.slots
     const id = await this.#idOfMainJob()
     if (chunk !== undefined || tasks.length <= 2 * trials) return await this.#runJob(id, tasks, () => chunk ?? 1, name)

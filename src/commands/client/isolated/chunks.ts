@@ -102,7 +102,7 @@ export async function mapApp(
 ): Promise<BlockDirectory> {
   const contents = new Map<string, CommandStdin>(base.map((file, i) => [`files/${i}`, rangeOf(file)]))
   contents.set('main.sh', cachedProgramSource('static/map-runner.sh'))
-  contents.set('settings.sh', encodeOsString(settingsText(settings, base)))
+  contents.set('settings.sh', encodeOsString(settingsText(settings, base, manifest)))
   for (let first = 0; first < chunks.length; first += PAGE_CHUNKS) {
     const page = chunks.slice(first, first + PAGE_CHUNKS).map((chunk, i) => chunkText(chunk, first + i, base))
     contents.set(`commands/${first / PAGE_CHUNKS}.sh`, encodeOsString(`case $CHUNK_NUMBER in\n${page.join('')}esac\n`))
@@ -118,7 +118,11 @@ export async function mapApp(
   }
 }
 
-function settingsText({ token, tries, timeoutS, clock, env }: RunSettings, base: readonly LocalFile[]): string {
+function settingsText(
+  { token, tries, timeoutS, clock, env }: RunSettings,
+  base: readonly LocalFile[],
+  { platform_config: { checkpoint } }: Manifest
+): string {
   const variables = Object.entries(env).map(([name, value]) => quoted(`${name}=${value}`))
   return [
     `token=${token}`,
@@ -126,6 +130,7 @@ function settingsText({ token, tries, timeoutS, clock, env }: RunSettings, base:
     `tries=${tries}`,
     `limit=${timeoutS ?? ''}`,
     `clock=${clock ? 'yes' : ''}`,
+    `saves=${checkpoint === undefined ? '' : 'yes'}`,
     // A shell cannot export the names of bash's functions, and other names would clash with the runner's own.
     `with_env() { exec ${variables.length === 0 ? '' : `env ${variables.join(' ')} `}"$@"; }`,
     'base_files() { :',
@@ -141,8 +146,9 @@ function chunkText({ commands, offsets, bytes }: CommandChunk, index: number, ba
   const range = (key: string | FilledCommand, size: number): string =>
     size === bytes ? '' : ` ${(offsets.get(key) ?? 0) + 1} ${size}`
   const lines = commands.flatMap(command => {
-    const { seq, words, files, stdin = [], directories = [] } = command
+    const { seq, words, files, stdin = [], directories = [], checkpointPatterns } = command
     return [
+      ...(checkpointPatterns === undefined ? [] : [checkpointFinder(checkpointPatterns)]),
       'files() { base_files',
       ...directories.map(path => `directory ${quoted(path)}`),
       ...files
@@ -155,6 +161,18 @@ function chunkText({ commands, offsets, bytes }: CommandChunk, index: number, ba
     ]
   })
   return `${index})\n${commands.length === 1 ? 'live=yes\n' : ''}${lines.join('\n')}\n;;\n`
+}
+
+/** The runner's function that lists a command's checkpoint files. The patterns are in `.gitignore` syntax. */
+function checkpointFinder(patterns: readonly string[]): string {
+  const tests = patterns
+    .filter(pattern => !pattern.startsWith('!'))
+    .map(pattern => {
+      const glob = pattern.replace(/\/$/, '')
+      const path = glob.includes('/') && !glob.startsWith('**/') ? `./${glob.replace(/^\//, '')}` : `*/${glob}`
+      return `-o -path ${quoted(path.replaceAll('**/', '*'))}`
+    })
+  return `checkpoints() { find . -path '' ${tests.join(' ')}; }`
 }
 
 function inputLine({ path, isExecutable }: LocalFile, reader: string): string {

@@ -16,6 +16,7 @@ import type { CommandSession } from '../session.ts'
 import type { PlannedTask } from '../tasks.ts'
 import type { Change } from '../transaction.ts'
 import type { FilledCommand, CommandRequest } from '../types.ts'
+import { failureAdvice } from './failure-advice.ts'
 import { ownFiles } from './follow-chunks.ts'
 import { imageOf } from './manifest.ts'
 import { DelimitedOutputReader, parseExitRecords } from './result-log.ts'
@@ -79,6 +80,8 @@ export class Collector<C extends FilledCommand> {
           const [stdout, stderr] = [await this.#spoolLast(out, tries), await this.#spoolLast(err, tries)]
           if (session.hasResult(task)) continue
           this.runMs.push(runMs)
+          const advice = exitCode === 0 ? undefined : await failureAdvice(this.#request, task.command, [stderr, stdout])
+          if (advice !== undefined) session.context.notices.line(advice)
           const ending = { exitCode, tries, runMs, startedAt: Date.now() - runMs, isUntrusted, stdout, stderr }
           await this.#changes(client, task, unpacked.outputs.get(i) ?? [], declared, origin === 'untrusted')
             .then(async changes => await session.take(task, { ending, origin, changes }))

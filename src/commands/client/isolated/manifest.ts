@@ -26,7 +26,8 @@ export function mapManifest(request: Request): Manifest {
     platform: image === undefined ? 'host' : 'docker',
     platform_config: {
       ...(image === undefined ? { programs: programs.slice(0, MAX_PROGRAMS) } : { container: image.name }),
-      ...(network === false ? {} : { network: 'egress' })
+      ...(network === false ? {} : { network: 'egress' }),
+      ...(hasCheckpoints(request) ? { checkpoint: checkpointConfig(request.checkpointIntervalS) } : {})
     },
     device_requirements: { min_cpu: cores, min_memory: memoryGiB, ...(gpus === 0 ? {} : { gpu: gpus }) },
     determinism: comparesResults(request) ? (gpus === 0 ? 'bitwise' : 'class') : 'none',
@@ -36,6 +37,14 @@ export function mapManifest(request: Request): Manifest {
 
 export function comparesResults(request: CommandRunOptions): boolean {
   return allowsUntrustedWorkers(request) && request.determinism !== 'none'
+}
+
+export function hasCheckpoints({ commands }: Pick<Request, 'commands'>): boolean {
+  return commands.some(({ checkpointPatterns }) => checkpointPatterns !== undefined)
+}
+
+function checkpointConfig(intervalS: number | undefined): true | { interval: number } {
+  return intervalS === undefined || { interval: Math.min(86_400, Math.max(1, intervalS)) }
 }
 
 /** `image` is a name, or a directory with a recipe. No image name begins like a path. */

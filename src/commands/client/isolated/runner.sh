@@ -6,15 +6,32 @@
 # shellcheck shell=sh source=/dev/null disable=SC2034,SC2154
 app=$PWD
 shell=$(command -v bash || echo sh)
-work=$TASK_RESULTS_DIR/$CHUNK_NUMBER
-meta=$TASK_RESULTS_DIR/.nightshift
+
+need() {
+  for tool; do
+    command -v "$tool" >/dev/null && continue
+    echo "nightshift: map needs the program $tool in its image, which BusyBox, coreutils or findutils provide" >&2
+    exit 127
+  done
+}
+need mkdir mv rm find sort
+
+. "$app/settings.sh"
+
+# With checkpoints the chunk has one command, and the worker saves all that it has written.
+state=${saves:+$CHECKPOINT_DIR}
+top=${state:-$TASK_RESULTS_DIR}
+work=$top/$CHUNK_NUMBER
+meta=$top/.nightshift
 mkdir -p "$meta" || exit 1
 index=0
 live=
-. "$app/settings.sh"
+stopped=
+[ -z "$state" ] || trap stopped=yes TERM
 
 # slice [FIRST_BYTE SIZE]: a part of the chunk, or all of it
 slice() {
+  [ $# -eq 0 ] || need tail head
   if [ $# -eq 0 ]; then cat "$TASK_DIR/data.bin"; else tail -c "+$1" "$TASK_DIR/data.bin" | head -c "$2"; fi
 }
 
@@ -23,12 +40,15 @@ parent() {
 }
 
 # A command's function "files" calls the next four twice: with step=stage before it, and with step=clean after it.
+# After a restart, step=resume takes the place of the first.
 
 # input PATH MODE READER...: a file that is part of the result only if its content changes
 input() {
   file=$1 mode=$2
   shift 2
+  [ "$step" != resume ] || return 0
   if [ "$step" = stage ]; then
+    need touch
     parent "$file"
     "$@" >"./$file" && touch -t 200001010000 "./$file" || exit 1
     [ "$mode" = - ] || chmod +x "./$file"
@@ -44,19 +64,19 @@ linked() {
   if [ "$step" = stage ]; then
     parent "$1"
     ln -s "$app/files/$2" "./$1" || exit 1
-  elif [ -L "./$1" ]; then
+  elif [ "$step" = clean ] && [ -L "./$1" ]; then
     rm -f "./$1"
   fi
 }
 
 directory() {
-  [ "$step" = clean ] || mkdir -p "./$1"
+  [ "$step" != stage ] || mkdir -p "./$1"
 }
 
 # feed [FIRST_BYTE SIZE]: standard input
 feed() {
   stdin=$meta/stdin
-  if [ "$step" = stage ]; then slice "$@" >"$stdin" || exit 1; else rm "$stdin"; fi
+  if [ "$step" != clean ]; then slice "$@" >"$stdin" || exit 1; else rm "$stdin"; fi
 }
 
 # Hundredths of a second since boot. Results that are compared must have no times.
@@ -89,6 +109,8 @@ launch() {
   timer=$!
   wait $pid 2>/dev/null
   set -- $?
+  # The signal ends the wait, but the command may still be saving its state.
+  [ -z "$stopped" ] || wait $pid 2>/dev/null
   if [ -e "$meta/late" ]; then set -- 124; else { kill -KILL $(tree $timer); } 2>/dev/null; fi
   wait $timer 2>/dev/null
   rm -f "$meta/late"
@@ -97,10 +119,11 @@ launch() {
 
 # show WORD...: the same, and what it prints also goes to the log of the task
 show() {
-  pipes=$(mktemp -d) && mkfifo "$pipes/out" "$pipes/err" || exit 1
-  tee -a "$meta/out" <"$pipes/out" &
+  pipes=$TASK_RESULTS_DIR/.pipes
+  mkdir "$pipes" && mkfifo "$pipes/out" "$pipes/err" || exit 1
+  (trap '' TERM && exec tee -a "$meta/out") <"$pipes/out" &
   out_copy=$!
-  tee -a "$meta/err" <"$pipes/err" >&2 &
+  (trap '' TERM && exec tee -a "$meta/err") <"$pipes/err" >&2 &
   err_copy=$!
   launch "$@" >"$pipes/out" 2>"$pipes/err"
   set -- $?
@@ -110,25 +133,73 @@ show() {
   return "$1"
 }
 
+# Whether the saved directory has a checkpoint of a running attempt. If results are compared, it must also have all that
+# the command has printed: output after a checkpoint is repeated or lost, and the worker would be blamed for that.
+can_resume() {
+  read -r try printed 2>/dev/null <"$top/running" && [ -n "$(cd "$work" && checkpoints)" ] || return 1
+  [ -n "$clock" ] || [ "$(($(wc -c <"$meta/out")))" = "$printed" ]
+}
+
+# Only a command that is stopped or asks for a restart ends with its state.
+end_part() {
+  # The signal of a shutdown may reach the command first.
+  [ "$code" -le 128 ] || [ -n "$stopped" ] || sleep 1
+  [ -z "$stopped" ] || exit 143
+  if [ "$code" -eq 85 ]; then
+    read -r idle 2>/dev/null <"$top/idle" || idle=0
+    [ -z "$(cd "$work" && checkpoints)" ] || [ -z "$(find "$work" -newer "$top/begun")" ] || idle=0
+    echo $((idle + 1)) >"$top/idle"
+    # as on own machines, ten restarts in a row may save nothing new
+    if [ "$idle" -lt 10 ]; then note_progress && exit 85; fi
+  fi
+  rm "$top/running"
+}
+
+note_progress() {
+  : >>"$meta/out" && echo "$try $(($(wc -c <"$meta/out")))" >"$top/running" || exit 1
+}
+
+start_afresh() {
+  cd "$app" && chmod -R u+rwX "$top" && rm -rf "$work" "$meta" "$top/running" && mkdir "$meta" || exit 1
+  try=1 step=stage
+}
+
 # run SEQ WORD...: the next command. A line with the token ends the output of each attempt.
 run() {
   export PARALLEL_SEQ="$1"
   shift
-  try=1
+  try=1 step=stage
+  if [ -n "$state" ]; then
+    need chmod sleep wc
+    if can_resume; then step=resume; else start_afresh; fi
+  fi
+  command -v mkfifo >/dev/null && command -v tee >/dev/null || live=
   while :; do
     mkdir -p "$work" && cd "$work" || exit 1
-    stdin=/dev/null step=stage
+    stdin=/dev/null
     files
+    if [ -n "$state" ]; then
+      [ "$step" = resume ] || note_progress
+      echo >"$top/begun"
+    fi
+    [ -z "$stopped" ] || exit 143
     now
     start=$time
     if [ -n "$live" ]; then show "$@"; else launch "$@" >>"$meta/out" 2>>"$meta/err"; fi
     code=$?
+    [ -z "$state" ] || end_part
+    # The checkpoint may be at fault, and a run without interruption would not have failed.
+    if [ "$step" = resume ] && [ "$code" -ne 0 ] && [ ! -e "$top/afresh" ]; then
+      : >"$top/afresh"
+      start_afresh
+      continue
+    fi
     now
     printf '\n%s\n' "$token" >>"$meta/out" || exit 1
     printf '\n%s\n' "$token" >>"$meta/err" || exit 1
     echo "$PARALLEL_SEQ $code $try $start $time" >>"$meta/ends" || exit 1
     if [ "$code" -eq 0 ] || [ "$try" -ge "$tries" ]; then break; fi
-    try=$((try + 1))
+    try=$((try + 1)) step=stage
     cd "$app" && chmod -R u+rwX "$work" && rm -rf "$work" || exit 1
   done
   # Another machine may have the instruction, the memory or the speed that this one lacks.
@@ -141,11 +212,13 @@ run() {
 
 . "$app/commands/$((CHUNK_NUMBER / page)).sh"
 
+work=$TASK_RESULTS_DIR/$CHUNK_NUMBER
 mv "$meta/0" "$work" && mv "$meta" "$work/" && cd "$work" || exit 1
 meta=$work/.nightshift
 # A result has only regular files, and no modes.
 [ -z "$(find . ! -type f ! -type d -print -exec rm -f {} +)" ] || : >"$meta/partial"
-find . -type f -perm -u=x | sed 's/^..//' | LC_ALL=C sort >"$meta/programs" || exit 1
+find . -type f -perm -u=x | while IFS= read -r path; do printf '%s\n' "${path#./}"; done |
+  LC_ALL=C sort >"$meta/programs" || exit 1
 [ -s "$meta/programs" ] || rm "$meta/programs"
 # A name with control characters or backslashes travels in a file beside the content.
 find . -type f -path '*[[:cntrl:]\\]*' -exec sh -c '
