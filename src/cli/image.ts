@@ -62,9 +62,14 @@ async function importImage(file: string, command: CommandOptions & { readonly na
     bytes,
     async counter => await client.putStream<ImageView>(`/v1/dev/images${query}`, counter.count(data))
   )
+  // Coordinators of earlier releases lack the route.
+  const { differences } = await client
+    .get<{ readonly differences: readonly string[] }>(`/v1/dev/images/differences${query}`)
+    .catch(() => ({ differences: [] }))
+  for (const text of differences) say(`note: unlike in Docker, ${text}`)
   printResult(
     command.output,
-    image,
+    { ...image, differences },
     `${image.name} is here: ${formatBytes(image.bytes)} in ${counted(image.layers, 'layer')}, ${image.id}`
   )
 }

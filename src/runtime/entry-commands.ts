@@ -42,7 +42,7 @@ export function entryCommands(entrypoint: string, head = ''): readonly Command[]
 }
 
 /** The interpreter of a `#!` line and its arguments. It resolves `env`, whose failure would look like the script's. */
-export function shebangOf(head: string): Command {
+function shebangOf(head: string): Command {
   const [, program, argument = ''] = /^#![ \t]*([^\s\0]+)[ \t]*([^\n\0]*)/.exec(head) ?? []
   if (program === undefined) return []
   const words = argument.split(/\s+/).filter(Boolean)
@@ -52,9 +52,12 @@ export function shebangOf(head: string): Command {
   return /^-|=/.test(command[0] ?? '') || /["'\\$]/.test(argument) ? [program, argument.trim()] : command
 }
 
-/** Whether the extension selects the interpreter, whatever the `#!` line says. */
-export function interpretersByExtension(entrypoint: string): readonly string[] | undefined {
-  return isShellScript(entrypoint) ? undefined : INTERPRETERS[extname(entrypoint).toLowerCase()]
+/** Describes a `#!` line that asks for something other than what the script's extension selects. */
+export function ignoredShebang(entrypoint: string, head: string): string | undefined {
+  const programs = isShellScript(entrypoint) ? undefined : INTERPRETERS[extname(entrypoint).toLowerCase()]
+  const line = shebangOf(head).join(' ')
+  if (programs === undefined || line === '' || programs.includes(line)) return undefined
+  return `${entrypoint} runs with the ${programs[0]} of PATH, not with the ${line} of its #! line; that line counts in a script without this extension`
 }
 
 /** Warns in the task's log before `sh` stands in for the script's interpreter, since it can give other results. */

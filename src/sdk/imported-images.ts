@@ -6,8 +6,14 @@ import { asNightshiftError, NightshiftError } from '../model/errors.ts'
 import { deadline } from '../util/deadline.ts'
 import type { Frontend } from './frontend.ts'
 
-/** Opens the archive of a block's image. Undefined leaves the image to the local container engine or its registry. */
-export type ImageArchiveSource = (manifest: Manifest) => Promise<AsyncIterable<Uint8Array> | undefined>
+export interface ImageArchive {
+  /** hex digest of its config */
+  readonly id: string
+  readonly open: () => Promise<AsyncIterable<Uint8Array> | undefined>
+}
+
+/** Finds the archive of a block's image. Undefined leaves the image to the local container engine or its registry. */
+export type ImageArchiveSource = (manifest: Manifest) => Promise<ImageArchive | undefined>
 
 const LIST_TIMEOUT_MS = 10_000
 
@@ -20,28 +26,31 @@ export function importedImages(client: ApiClient): ImageArchiveSource {
     const name = formatReference(parseReference(container))
     const { images } = await client
       .within(deadline(LIST_TIMEOUT_MS))
-      .get<{ readonly images: readonly { readonly name: string; readonly origin: string }[] }>('/v1/dev/images')
-    const origin = images.find(image => image.name === name)?.origin
+      .get<{ readonly images: readonly Readonly<Record<'name' | 'id' | 'origin', string>>[] }>('/v1/dev/images')
+    const { origin, id = '' } = images.find(image => image.name === name) ?? {}
     // A local coordinator shares this machine's container engine, whose copy may be newer.
     if (origin !== 'import' && !(origin === 'engine' && client.isElsewhere)) return undefined
     if (client.isElsewhere && network !== 'none')
       throw new NightshiftError('NS_E_ISOLATION', `an image from ${client.url} may not use this machine's network`, {
         remedy: 'test the app with "nightshift job run"'
       })
-    return await client.stream(`/v1/dev/images/archive?name=${encodeURIComponent(name)}`)
+    const open = async (): Promise<AsyncIterable<Uint8Array>> =>
+      await client.stream(`/v1/dev/images/archive?name=${encodeURIComponent(name)}`)
+    return { id: id.slice('sha256:'.length), open }
   }
 }
 
 /** `importedImages` for commands that also work without a coordinator. */
 export function importedImagesIfAvailable(dataDir: string | undefined, frontend: Frontend): ImageArchiveSource {
+  const warn = (error: unknown): undefined => {
+    const { code, message } = asNightshiftError(error)
+    if (code !== 'NS_E_NO_COORDINATOR')
+      frontend.warn(`warning: the coordinator's image is unavailable, so jobs may run on another one: ${message}`)
+  }
   return async manifest => {
-    try {
-      return await importedImages(await findCoordinator(dataDir))(manifest)
-    } catch (error) {
-      const { code, message } = asNightshiftError(error)
-      if (code !== 'NS_E_NO_COORDINATOR')
-        frontend.warn(`warning: the coordinator's image is unavailable, so jobs may run on another one: ${message}`)
-      return undefined
-    }
+    const archive = await findCoordinator(dataDir)
+      .then(async client => await importedImages(client)(manifest))
+      .catch(warn)
+    return archive && { ...archive, open: async () => await archive.open().catch(warn) }
   }
 }

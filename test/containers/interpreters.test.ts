@@ -26,6 +26,33 @@ describe.skipIf(CONTAINER_SKIP_REASON !== undefined)('a container with a script 
     expect(direct.files.get('it')).toBe('direct\n')
   })
 
+  it.each(['/bin/bash', '/usr/bin/env bash'])('falls back to sh where the image lacks %s, and says so', async line => {
+    const { files, log } = await rig.run(image, `#!${line}\necho ran > /results/it`)
+    expect(files.get('it')).toBe('ran\n')
+    expect(log).toMatch(/bash is missing/)
+  })
+
+  it.skipIf(HAS_ENGINE)('keeps the modes of private files, and can read them', async () => {
+    const layer = await tar([
+      { name: 'keys/', type: 'directory', mode: 0o700 },
+      { name: 'keys/id', content: 'key\n', mode: 0o600 }
+    ])
+    const { log } = await rig.run(makeImage([await busyboxLayer(), layer]), 'cat /keys/id; stat -c %a /keys /keys/id')
+    expect(log).toBe('key\n700\n600\n')
+  })
+
+  it('gives each task a fresh copy of a volume', async () => {
+    const layer = await tar([{ name: 'data/rules/list', content: 'spam\n', mode: 0o600 }])
+    const filled = makeImage([await busyboxLayer(), layer], { config: { Volumes: { '/data': {} } } })
+    for (let i = 0; i < 2; i++)
+      expect((await rig.run(filled, 'cat /data/rules/list; echo eggs > /data/rules/list')).log).toBe('spam\n')
+    const { outcome } = await rig.run(
+      filled,
+      'for i in $(seq 20); do head -c 8000000 /dev/zero > /data/$i; done; sleep 5'
+    )
+    expect(outcome).toMatchObject({ code: 'OUTPUT_EXCEEDED' })
+  })
+
   it.runIf(HAS_ENGINE)("takes the next interpreter where Podman's init says that one is missing", async () => {
     const missing = 'echo "ERROR (catatonit:2): failed to exec pid1: No such file or directory" >&2; exit 1'
     const programs = ['python3', 'python'].map(name => ({ name: `bin/${name}`, content: `#!/bin/sh\n${missing}\n` }))

@@ -1,5 +1,6 @@
 import { Readable } from 'node:stream'
 import { type Static, Type } from '@sinclair/typebox'
+import { imageDifferences } from '../../runtime/containers/image-differences.ts'
 import type { ImageLibrary } from '../../runtime/images/library.ts'
 import { errorView } from '../../model/errors.ts'
 import { type Image, imageBytes } from '../../model/machine.ts'
@@ -72,6 +73,20 @@ export function imageRoutes(server: Routes, { coordinator: { images } }: Service
       const archive = await images.export(query.name, clientDisconnectSignal(reply))
       return await reply.header('content-type', 'application/x-tar').send(Readable.from(archive, { objectMode: false }))
     }
+  )
+  server.get(
+    '/images/differences',
+    {
+      config: admins,
+      schema: {
+        summary: 'Where apps in an image differ from "docker run"',
+        querystring: ByName,
+        response: Type.Object({ differences: Type.Array(Type.String()) })
+      }
+    },
+    async ({ query }) => ({
+      differences: await imageDifferences(await images.get(query.name), part => images.part(part))
+    })
   )
   server.post(
     '/images/pull',

@@ -5,7 +5,7 @@ import { CHECKPOINT_DIR } from '../task-layout.ts'
 import { type ContainerUser, type ImageSettings, isVolume, isWorkdir, MOUNT_POINTS } from './image-setup.ts'
 import type { ImageSetup } from './image-store.ts'
 
-const MAX_PASSWD_BYTES = 1024 * 1024
+export const MAX_PASSWD_BYTES = 1024 * 1024
 const USER_NAME = /^[A-Za-z_][\w.-]{0,31}$/
 
 /** Resolves an image's settings against its files, and adds the directories that its containers mount on. */

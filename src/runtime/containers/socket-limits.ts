@@ -1,5 +1,5 @@
 import { chmod, mkdir, readFile, rmdir, writeFile } from 'node:fs/promises'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import type { EngineInfo } from './engine.ts'
 
 /** Prefix of a container's cgroup under the cgroupfs driver. */
@@ -45,7 +45,11 @@ export class SocketLimits {
 }
 
 async function limitSockets(group: string, bytes: number): Promise<void> {
-  await mkdir(group, { recursive: true })
+  // not recursive: Node would retry forever where /sys has no cgroups mounted
+  for (const dir of [dirname(group), group])
+    await mkdir(dir).catch((error: unknown) => {
+      if ((error as NodeJS.ErrnoException).code !== 'EEXIST') throw error
+    })
   // a container reads its limits there
   await chmod(group, 0o755)
   await writeFile(join(group, 'memory.kmem.tcp.limit_in_bytes'), String(bytes), { flag: 'r+' })

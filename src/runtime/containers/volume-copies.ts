@@ -136,7 +136,8 @@ async function copyEntry(from: string, to: string, { stats, isReadOnly }: Planne
   if (stats.isDirectory()) await mkdir(to)
   else if (isReadOnly) await writeFile(to, '')
   else await copyFile(from, to, constants.COPYFILE_EXCL | constants.COPYFILE_FICLONE)
-  await chmod(to, stats.mode & 0o755)
+  // an engine's tmpfs takes the mode of the directory that it covers
+  await chmod(to, stats.mode & (stats.isDirectory() ? 0o1777 : 0o755))
   // Python's bytecode cache depends on it
   if (stats.isFile()) await utimes(to, stats.atime, stats.mtime)
 }

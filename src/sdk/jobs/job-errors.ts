@@ -5,7 +5,8 @@ import type { JobView, JobError } from '../../model/job.ts'
 import { quoted } from '../../util/shell-line.ts'
 import { saveInput } from '../results/job-files.ts'
 import type { Frontend } from '../frontend.ts'
-import { withLocalPaths } from './local-paths.ts'
+import { installAdvice, readRecipe } from '../../runtime/images/recipes/recipe.ts'
+import { localPathsOf, withLocalPaths } from './local-paths.ts'
 
 export interface JobInProgress {
   /** last known state */
@@ -38,6 +39,20 @@ function placementRemedy({ id, reason }: JobView): string {
  * Adds ready-to-run debugging commands to a failed job's remedy. On a temporary cluster, saves the failed chunk first.
  */
 export async function withDebugRemedy(
+  frontend: Frontend,
+  running: JobInProgress,
+  signal: AbortSignal
+): Promise<JobView> {
+  const job = await withDebugCommands(frontend, running, signal)
+  const { error } = job
+  const dir = running.appDir ?? localPathsOf(job.id).app
+  if (error?.remedy === undefined || dir === undefined || !/EXIT_NONZERO|ENTRYPOINT_INVALID/.test(error.message))
+    return job
+  const advice = installAdvice(await readRecipe(dir).catch(() => undefined))
+  return advice === undefined ? job : { ...job, error: { ...error, remedy: `${error.remedy}\n    ${advice}` } }
+}
+
+async function withDebugCommands(
   frontend: Frontend,
   { job, connect, isLocal, appDir }: JobInProgress,
   signal: AbortSignal

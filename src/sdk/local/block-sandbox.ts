@@ -1,7 +1,4 @@
 import { hash } from 'node:crypto'
-import { mkdtemp } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
 import { type BlockDirectory, sandboxFile } from '../../data/blocks/block-directory.ts'
 import { validateParams } from '../../data/blocks/params.ts'
@@ -14,10 +11,9 @@ import { choosePlatform } from '../../runtime/platform-choice.ts'
 import { detectIsolation } from '../../runtime/sandbox/isolation.ts'
 import { WarmPool } from '../../runtime/warm/warm-pool.ts'
 import { readHardware } from '../../runtime/hardware/hardware.ts'
-import { ImageLibrary } from '../../runtime/images/library.ts'
+import { installAdvice } from '../../runtime/images/recipes/recipe.ts'
 import { checkpointSettingsOf, type Block, type BlockKind, type Platform } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import { imageArchitecture } from '../../model/machine.ts'
 import type {
   ContainerTask,
   Executor,
@@ -28,10 +24,7 @@ import type {
   TaskIo,
   TaskOutcome
 } from '../../model/task.ts'
-import { openBlobStore } from '../../storage/blob-store.ts'
-import { openDurableStore } from '../../storage/durable-store.ts'
 import { deadline } from '../../util/deadline.ts'
-import { removeTree } from '../../fs/remove-tree.ts'
 import { createLogger } from '../../util/logger.ts'
 import { recipeOf, imageTools } from '../images.ts'
 import type { ImageArchiveSource } from '../imported-images.ts'
@@ -44,6 +37,8 @@ import { saveBelow } from '../results/result-directory.ts'
 import { MIB } from '../../model/units.ts'
 import { runWithCheckpoints } from '../../runtime/checkpoints/checkpointed-run.ts'
 import { ignoresPosition } from '../../model/chunk-position.ts'
+import { ignoredShebang } from '../../runtime/entry-commands.ts'
+import { LocalImages } from './local-images.ts'
 import type { MachineVariant } from './machine-variants.ts'
 
 /** One run of a block. */
@@ -99,6 +94,7 @@ export async function openBlockSandbox(
   const platform = choosePlatform(block.manifest, allowWasm, why =>
     frontend.say(`${block.manifest.name} runs in a container: ${why}`)
   )
+  if (platform === 'docker') await noteShebang(frontend, blockDir)
   const bundle = block.files.map(file => sandboxFile(file, () => blockDir.open(file)))
   const runner = await openBlockRunner(frontend, block, bundle, {
     platform,
@@ -121,9 +117,20 @@ export async function openBlockSandbox(
       },
       signal
     )
-    return { outcome, files }
+    if (outcome.ok || runner.advice === undefined || !['EXIT_NONZERO', 'ENTRYPOINT_INVALID'].includes(outcome.code))
+      return { outcome, files }
+    return { outcome: { ...outcome, message: `${outcome.message} (${runner.advice})` }, files }
   }
   return { run, through: runner.through, close: runner.close }
+}
+
+async function noteShebang(frontend: Frontend, { block, open }: BlockDirectory): Promise<void> {
+  const script = block.files.find(({ path }) => path === block.manifest.entrypoint)
+  for await (const head of script === undefined ? [] : open(script)) {
+    const text = ignoredShebang(block.manifest.entrypoint, Buffer.from(head).toString())
+    if (text !== undefined) frontend.say(`note: unlike in Docker, ${text}`)
+    return
+  }
 }
 
 interface RunnerOptions {
@@ -145,6 +152,7 @@ interface BlockRun
 interface BlockRunner {
   /** the image that it runs in */
   readonly image: ContainerTask['image'] | undefined
+  readonly advice: OpenExecutor['advice']
   readonly run: (given: BlockRun, signal?: AbortSignal) => Promise<TaskOutcome>
   /** Returns the reason if the block cannot run `through` commands. */
   readonly through: (signal: AbortSignal) => ThroughSandbox | string
@@ -164,7 +172,7 @@ export async function openBlockRunner(
 ): Promise<BlockRunner> {
   const { platform, limits } = options
   const kind = block.manifest.type
-  const { executor, container, imagePart, close } = await openExecutor(frontend, block, options)
+  const { executor, container, imagePart, advice, close } = await openExecutor(frontend, block, options)
   const pool = new WarmPool({ slots: 1, memoryMiB: () => Infinity })
   const taskOf = (given: Omit<BlockRun, 'collect'>): Task => ({
     id: given.chunk.taskId,
@@ -207,6 +215,7 @@ export async function openBlockRunner(
   process.on('SIGTSTP', refuseSuspend)
   return {
     image: container?.image,
+    advice,
     run,
     through,
     close: async () => await close().finally(() => process.off('SIGTSTP', refuseSuspend))
@@ -223,6 +232,8 @@ interface OpenExecutor {
   readonly executor: Executor
   readonly container?: ContainerTask
   readonly imagePart?: NonNullable<TaskIo['imagePart']>
+  /** what may help if the block fails */
+  readonly advice?: string | undefined
   readonly close: () => Promise<void>
 }
 
@@ -254,59 +265,41 @@ async function openContainerExecutor(
     throw new NightshiftError('NS_E_MANIFEST_INVALID', `${name} runs in a container but names no image`, {
       remedy: 'set platform_config.container in its manifest.json'
     })
-  const dir = await mkdtemp(join(tmpdir(), 'nightshift-block-test-'))
-  const hardware = await readHardware(dir)
-  const log = createLogger('warn', {})
-  const executor = createContainerExecutor(
-    { ...NO_CONTAINERS, enabled: true },
-    {
-      dataDir: dir,
-      node: `block-test-${process.pid}`,
-      slots: 1,
-      cores: hardware.cores,
-      gpus: new GpuPool(hardware.gpus),
-      log
-    }
-  )
-  const undo: (() => Promise<void>)[] = [
-    // An unreachable container may still be running in it.
-    async () => await removeTree(dir),
-    async () => await executor.close()
-  ]
+  // Only the user's own blocks share the cache.
+  const local = await LocalImages.open(frontend, blockDir !== undefined)
+  const undo = [local.close]
   const close = async (): Promise<void> => {
     for (const step of undo.splice(0).reverse()) await step()
   }
   try {
+    const { cores, gpus } = await readHardware(local.dir)
+    const executor = createContainerExecutor(
+      { ...NO_CONTAINERS, enabled: true },
+      {
+        dataDir: local.dir,
+        node: `block-test-${process.pid}`,
+        slots: 1,
+        cores,
+        gpus: new GpuPool(gpus),
+        log: createLogger('warn', {})
+      }
+    )
+    undo.push(async () => await executor.close())
     await executor.selfTest(deadline(60_000))
-    const blobs = await openBlobStore(join(dir, 'blobs'))
-    undo.push(async () => await blobs.close())
-    const store = await openDurableStore({ dir: join(dir, 'state'), mirrorDir: join(dir, 'mirror'), log: frontend.say })
-    undo.push(async () => await store.close())
-    const { maxBytes, quotaBytes } = NO_CONTAINERS.rules
-    const library = new ImageLibrary({
-      blobs,
-      store,
-      maxBytes,
-      quotaBytes,
-      architecture: imageArchitecture(),
-      needed: () => new Set(),
-      now: () => Date.now(),
-      log: frontend.say,
-      local: async reference => await executor.localImage(reference)
-    })
+    local.inEngine = async reference => await executor.localImage(reference)
     const recipe = blockDir === undefined ? undefined : await recipeOf(blockDir, container)
     const { signal } = new AbortController()
+    const built = recipe && (await imageTools(frontend).makeImage(container, recipe, signal))
     const archive =
-      recipe === undefined
+      built === undefined
         ? await images?.(block.manifest)
-        : (await imageTools(frontend).makeImage(container, recipe, signal)).archive(container, signal)
-    const image = await frontend.transfer(`getting the image ${container}`, undefined, async counter =>
-      archive === undefined
-        ? await library.ensure(container, { signal, onProgress: counter.set, isForOwner: blockDir !== undefined })
-        : await library.import(counter.count(archive), container, signal)
-    )
+        : { id: built.id, open: () => Promise.resolve(built.archive(container, signal)) }
+    const image = await local.get(container, archive, blockDir !== undefined)
+    if (blockDir !== undefined && recipe === undefined)
+      for (const text of await local.differences(image)) frontend.say(`note: unlike in Docker, ${text}`)
     const task = platformSettingsOf(block, { [block.hash]: image }).container
-    return { executor, container: task, imagePart: part => Promise.resolve(library.part(part)), close }
+    const imagePart: OpenExecutor['imagePart'] = part => Promise.resolve(local.library.part(part))
+    return { executor, container: task, imagePart, advice: installAdvice(recipe), close }
   } catch (error) {
     await close()
     throw error

@@ -327,6 +327,16 @@ describe('entry scripts and sockets', () => {
     expect(entryCommands(entry)).toEqual(commands)
   })
 
+  it.each([
+    ['#!/bin/bash -e\r\n', ['/bin/bash -e', 'bash -e', 'sh']],
+    ['#! /usr/bin/env zsh\n', ['zsh', 'sh']],
+    ['#!/usr/bin/env -S bash -o pipefail\n', ['bash -o pipefail', 'sh']],
+    ['# no interpreter\n#!/bin/bash\n', ['sh']]
+  ])('a shell script that begins with %j', (head, commands) => {
+    expect(entryCommands('run.sh', head).map(words => words.slice(0, -1).join(' '))).toEqual(commands)
+    expect(entryCommands('main.py', head)).toEqual(entryCommands('main.py'))
+  })
+
   it('DOCKER_HOST disables socket discovery', () => {
     expect(socketCandidates({ DOCKER_HOST: 'unix:///x/y.sock' }, 1000)).toEqual(['/x/y.sock'])
     expect(socketCandidates({ DOCKER_HOST: 'tcp://elsewhere:2375' }, 1000)).toEqual([])
