@@ -36,6 +36,8 @@ interface ShellOptions {
   readonly on?: Machine
   /** for `desktop`: it has no programs but those of a worker, no Python, and another time zone */
   readonly isBare?: boolean
+  /** under root: stay root. Use it for all scripts of a machine, or none */
+  readonly isRoot?: boolean
 }
 
 /** Arguments of bubblewrap. */
@@ -114,6 +116,12 @@ export class UserMachines {
     this.#contributors.set(name, await delegateCgroups(`${basename(this.#dir)}-${name}`, this.#user.uid))
   }
 
+  /** Adds a machine for scripts with `isRoot`. */
+  async addRootMachine(name: Machine): Promise<void> {
+    await this.addMachine(name)
+    await chown(join(this.#dir, name), 0, 0)
+  }
+
   /** The public address that a machine, or its router, was given. */
   ipOf(name: Machine): string {
     return `11.22.33.${this.#connected.indexOf(name) + 1}`
@@ -134,10 +142,11 @@ export class UserMachines {
   }
 
   /** Starts a bash script. The child's process id is that of bash on `laptop`. */
-  start(script: string, { cwd = '.', on = 'laptop', isBare = false }: ShellOptions = {}): ChildProcess {
+  start(script: string, { cwd = '.', on = 'laptop', isBare = false, isRoot = false }: ShellOptions = {}): ChildProcess {
+    const { uid, gid } = isRoot ? { uid: 0, gid: 0 } : this.#user
     const home = join(this.#dir, on)
     // `ip netns exec` has its own mount namespace. The checkout may be below a directory that only root can enter.
-    const dropRoot = `mount --rbind "$0" ${this.#dir}/program && mount --bind ${this.#dir}/fuse /dev/fuse && ${on === 'laptop' ? this.laptopMounts : 'true'} && exec setpriv --reuid ${this.#user.uid} --regid ${this.#user.gid} --clear-groups "$@"`
+    const dropRoot = `mount --rbind "$0" ${this.#dir}/program && mount --bind ${this.#dir}/fuse /dev/fuse && ${on === 'laptop' ? this.laptopMounts : 'true'} && exec setpriv --reuid ${uid} --regid ${gid} --clear-groups "$@"`
     const hideLaptop = `bwrap --dev-bind / / --tmpfs ${this.path()} --perms 1777 --tmpfs /tmp --unshare-uts --hostname desktop`
     const [program = '', ...args] = [
       ...(this.#internet === undefined
