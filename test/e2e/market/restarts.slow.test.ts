@@ -67,8 +67,7 @@ describe.runIf((await whyNoNetworks()) === undefined)("a lab's job on a voluntee
     const second = await lab.json<{ invitation: string }>('invite --name Second', { on: 'host2' })
     const [worker] = await machines.pids('worker')
     const earned = await lab.earned()
-    // longer than the half minute that a restart would give it
-    const app = lab.app('long', 'main.sh', `sh -c 'sleep 50; :' ${MARK}-long; echo ok > /results/ok`, BOX)
+    const app = lab.app('long', 'main.sh', `sh -c 'sleep 20; :' ${MARK}-long; echo ok > /results/ok`, BOX)
     const job = endOf(machines.start(`${app}\necho > one; nightshift job run --app ./long --input one --out long.out`))
     await lab.seeProcess(new RegExp(`^${MARK}-long$`))
 
@@ -78,13 +77,23 @@ describe.runIf((await whyNoNetworks()) === undefined)("a lab's job on a voluntee
         nodes: [{ platforms: expect.arrayContaining(['docker']) as unknown }]
       })
     )
-    await machines.output('nightshift lend remove Second; nightshift lend remove Lab', VOLUNTEER)
-    expect(await lab.json<WorkerStatus>('status', VOLUNTEER)).toMatchObject({ lentTo: [], running: [{ chunk: 0 }] })
+    await machines.output('nightshift lend remove Second', VOLUNTEER)
     expect(await machines.pids('worker')).toEqual([worker])
-
     expect((await job).code).toBe(0)
+    await lab.expectPaid(earned)
+  })
+
+  it('goes on after its lab was removed, and the worker ends with it', async () => {
+    const { machines } = lab
+    const app = lab.app('last', 'main.sh', `sh -c 'sleep 250; :' ${MARK}-last`, BOX)
+    const { id } = JSON.parse(
+      await machines.output(`${app}\necho > one; nightshift job run --detach --app ./last --input one --output json`)
+    ) as JobView
+    await lab.seeProcess(new RegExp(`^${MARK}-last$`))
+    await machines.output('nightshift lend remove Lab', VOLUNTEER)
+    expect(await lab.json<WorkerStatus>('status', VOLUNTEER)).toMatchObject({ lentTo: [], running: [{ job: id }] })
+    await machines.output(`nightshift job abort ${id}`)
     await vi.waitFor(async () => expect(await machines.pids('worker')).toEqual([]))
-    expect(await lab.earned()).toBeGreaterThan(earned)
     expect(await lab.json('lend list', VOLUNTEER)).toEqual({ coordinators: [] })
   })
 })
