@@ -4,7 +4,7 @@ import { MIB } from '../../../model/units.ts'
 import { type Both, both, type FilePair, requireSame } from '../pair.ts'
 import { READ_BLOCK_BYTES, expect, firstDifferingByte, type Region, Unsupported } from '../region.ts'
 import { elementType, type ElementType } from './elements.ts'
-import { EPSILON, type Locate, mismatchAt, type NumberSink } from './survey.ts'
+import { EPSILON, type LocateIn, mismatchAt, type NumberSink } from './survey.ts'
 import { compareNumbers } from './tolerance.ts'
 
 const MAX_HEADER_BYTES = 16 * MIB
@@ -146,35 +146,77 @@ async function compareArray(pair: FilePair, layout: ArrayLayout, data: Both<Regi
 }
 
 function walk(layout: ArrayLayout, elementBytes: number, data: Both<Region>, sink: NumberSink): void {
-  const { shape, fields, isColumnMajor } = layout
-  const [rows = 0, columns = 0] = shape
+  const { fields } = layout
   const isTable = isTableLayout(layout)
-  const blockBytes = READ_BLOCK_BYTES - (READ_BLOCK_BYTES % elementBytes)
+  const blockBytes = Math.min(data[0].size, READ_BLOCK_BYTES - (READ_BLOCK_BYTES % elementBytes))
+  const [valuesA, valuesB] = both(data, () => new Float64Array(blockBytes / elementBytes))
   const [a, b] = [Buffer.alloc(blockBytes), Buffer.alloc(blockBytes)]
   const [viewA, viewB] = both([a, b], ({ buffer }) => new DataView(buffer))
   for (let start = 0; start < data[0].size; start += blockBytes) {
     const length = data[0].readInto(a, start)
     data[1].readInto(b, start)
     const isSame = a.equals(b)
+    const [first, count] = [start / elementBytes, length / elementBytes]
     let offset = 0
     for (const { type, column } of fields) {
       const { read, bytes, show } = type
-      let at = offset
+      const fieldStart = offset
       offset += bytes
-      const locate: Locate = () => ({
-        place: placeOf(layout, Math.floor((start + at) / elementBytes)),
-        expected: show(a.subarray(at, at + bytes)),
-        actual: show(b.subarray(at, at + bytes))
-      })
+      /** @param element counted from the start of the block */
+      const locate: LocateIn = element => {
+        const at = fieldStart + element * elementBytes
+        const [expected, actual] = both([a, b], block => show(block.subarray(at, at + bytes)))
+        return { place: placeOf(layout, first + element), expected, actual }
+      }
       if (read === undefined) {
-        for (; at < length && !isSame; at += elementBytes) {
-          if (a.compare(b, at, at + bytes, at, at + bytes) !== 0) throw mismatchAt(locate)
-        }
-      } else if (isTable) {
-        for (let index = start / elementBytes; at < length; at += elementBytes, index++)
-          sink.add(isColumnMajor ? Math.floor(index / rows) : index % columns, read(viewA, at), read(viewB, at), locate)
-      } else for (; at < length; at += elementBytes) sink.add(column, read(viewA, at), read(viewB, at), locate)
+        for (let at = fieldStart, element = 0; at < length && !isSame; at += elementBytes, element++)
+          if (a.compare(b, at, at + bytes, at, at + bytes) !== 0) throw mismatchAt(locate(element))
+        continue
+      }
+      for (const run of isTable ? tableRuns(layout, first, count) : [{ column, start: 0, step: 1, length: count }]) {
+        const [from, stride] = [fieldStart + run.start * elementBytes, run.step * elementBytes]
+        const [as, bs] = [valuesA.subarray(0, run.length), valuesB.subarray(0, run.length)]
+        gather(as, read, viewA, from, stride)
+        gather(bs, read, viewB, from, stride)
+        sink.addAll(run.column, as, bs, i => locate(run.start + i * run.step))
+      }
     }
+  }
+}
+
+function gather(
+  values: Float64Array,
+  read: NonNullable<ElementType['read']>,
+  view: DataView,
+  from: number,
+  stride: number
+): void {
+  for (let i = 0; i < values.length; i++) values[i] = read(view, from + i * stride)
+}
+
+/** The elements of one column within a block. */
+interface Run {
+  readonly column: number
+  readonly start: number
+  readonly step: number
+  readonly length: number
+}
+
+/** @param first the index of the block's first element */
+function* tableRuns(
+  { shape: [rows = 0, columns = 0], isColumnMajor }: ArrayLayout,
+  first: number,
+  count: number
+): Generator<Run> {
+  if (!isColumnMajor) {
+    for (let start = 0; start < Math.min(columns, count); start++)
+      yield { column: (first + start) % columns, start, step: columns, length: Math.ceil((count - start) / columns) }
+    return
+  }
+  for (let start = 0; start < count;) {
+    const length = Math.min(rows - ((first + start) % rows), count - start)
+    yield { column: Math.floor((first + start) / rows), start, step: 1, length }
+    start += length
   }
 }
 

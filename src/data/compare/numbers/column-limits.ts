@@ -34,7 +34,10 @@ function quantiles(pairs: readonly Weighted[], valueOf: (pair: Weighted) => numb
   })
 }
 
-function pairsOf(columns: readonly Column[], sample: 'identical' | 'differing' | 'noisy'): readonly Weighted[] {
+function pairsOf(
+  columns: readonly Column[],
+  sample: 'identical' | 'differing' | 'beyondLastDigit'
+): readonly Weighted[] {
   return columns.flatMap(({ [sample]: { a, b, count } }) =>
     a.map((value, i) => ({ a: value, b: b[i] as number, weight: count / a.length }))
   )
@@ -90,9 +93,10 @@ export class ColumnLimits {
 
     const scaled = ({ a, b }: Weighted): number => Math.min(1, Math.abs(a - b) / this.scaleOf(a, b))
     this.typicalDifference = quantiles(differing, scaled, 0.5)[0] ?? 0
-    const others = Float64Array.from(pairsOf([column], 'noisy'), scaled)
-      .sort()
-      .subarray(0, -1)
+    const noisy = (column.isPrinted ? pairsOf([column], 'beyondLastDigit') : differing).filter(
+      ({ a, b }) => !isBeyondCancellation(Math.abs(a - b), magnitudeOf(a, b))
+    )
+    const others = Float64Array.from(noisy, scaled).sort().subarray(0, -1)
     this.#otherNoise = others[others.length >> 1] ?? 0
   }
 
@@ -107,14 +111,22 @@ export class ColumnLimits {
 
   /** The default limit, apart from the last printed digit. */
   usual(a: number, b: number): number {
-    const [difference, magnitude, scale] = [Math.abs(a - b), magnitudeOf(a, b), this.scaleOf(a, b)]
+    const distance = Math.min(Math.abs(a - this.#center), Math.abs(b - this.#center))
+    return this.#usual(Math.abs(a - b), magnitudeOf(a, b), distance)
+  }
+
+  /** No pair with at most this difference and at least this magnitude has a lower default limit. */
+  lowestUsual(difference: number, magnitude: number): number {
+    return this.#usual(difference, magnitude || Number.MIN_VALUE, Math.max(0, magnitude - Math.abs(this.#center)))
+  }
+
+  /** @param distance from the median value */
+  #usual(difference: number, magnitude: number, distance: number): number {
+    const scale = Math.max(this.median, magnitude)
     const isAssumed = this.epsilon > this.column.epsilon
     const epsilon = isAssumed && isBeyondCancellation(difference, magnitude) ? this.column.epsilon : this.epsilon
     let limit = Infinity
-    if (this.#values >= SPREAD.minValues) {
-      const distance = Math.min(Math.abs(a - this.#center), Math.abs(b - this.#center))
-      limit = DEFAULT_TOLERANCE * Math.max(SPREAD.factor * this.#spread, distance)
-    }
+    if (this.#values >= SPREAD.minValues) limit = DEFAULT_TOLERANCE * Math.max(SPREAD.factor * this.#spread, distance)
     if (this.#values >= OUTLIER.minValues) {
       // an assumed precision alone does not excuse a number that has doubled
       const floor = isAssumed && difference > magnitude ? this.column.epsilon : epsilon

@@ -1,4 +1,5 @@
 import { Mismatch } from '../pair.ts'
+import { Sample } from './sample.ts'
 
 // The first pass over two files' numbers. It describes each column in bounded memory.
 
@@ -9,18 +10,21 @@ export interface Precision {
   /** one of the two is printed as an integer */
   readonly hasInteger: boolean
   /** both could be printed float32 values */
-  readonly fitsSingle: boolean
+  readonly fitsSingle: () => boolean
 }
 
 /** Where a walk is, with both values as they are written. */
 export type Locate = () => { readonly place: string; readonly expected: string; readonly actual: string }
 
+/** The same for a pair of an array. */
+export type LocateIn = (index: number) => ReturnType<Locate>
+
 export interface NumberSink {
+  addAll: (column: number, a: Float64Array, b: Float64Array, locate: LocateIn) => void
   add: (column: number, a: number, b: number, locate: Locate, precision?: Precision) => void
 }
 
-export function mismatchAt(locate: Locate): Mismatch {
-  const { place, expected, actual } = locate()
+export function mismatchAt({ place, expected, actual }: ReturnType<Locate>): Mismatch {
   return new Mismatch(place, expected, actual)
 }
 
@@ -53,23 +57,19 @@ export function isBeyondCancellation(difference: number, magnitude: number): boo
   return magnitude > 0 && difference > 1e4 * magnitude
 }
 
-const SAMPLE_PAIRS = 512
-
-/** A reservoir sample of pairs. The generator has a fixed seed, so that a comparison is repeatable. */
-export class Sample {
-  readonly a: number[] = []
-  readonly b: number[] = []
-  count = 0
-  #random = 1
-
-  add(a: number, b: number): void {
-    this.#random = (Math.imul(this.#random, 1_664_525) + 1_013_904_223) | 0
-    const slot = ++this.count <= SAMPLE_PAIRS ? this.a.length : ((this.#random >>> 0) / 2 ** 32) * this.count
-    if (slot >= SAMPLE_PAIRS) return
-    this.a[Math.floor(slot)] = a
-    this.b[Math.floor(slot)] = b
-  }
+/** The pair with the largest difference among those whose magnitude has one binary exponent. */
+export interface Extreme {
+  readonly a: number
+  readonly b: number
+  readonly location: ReturnType<Locate>
+  readonly precision: Precision | undefined
 }
+
+const EXPONENTS = 2048
+/** Equal ratios can come out slightly different. */
+const RELATIVE_MARGIN = 1 + 1e-9
+/** Beyond this many in all columns, the second pass is cheaper. */
+const MAX_EXTREMES = 50_000
 
 /** With this many fraction bits at zero, a column is not whole by chance. */
 export const CERTAINLY_WHOLE_BITS = 24
@@ -78,18 +78,20 @@ export class Column {
   /** of its stored type */
   readonly epsilon: number
   readonly histogram = new Uint32Array(BUCKETS)
-  /** pairs in which a value is not zero */
-  count = 0
   readonly identical = new Sample()
   readonly differing = new Sample()
-  /** differences that show how noisy the computation is, unlike one in the last printed digit */
-  readonly noisy = new Sample()
-  /** the largest value of a pair that differs */
+  /** of printed numbers; only these differences show how noisy the computation is */
+  readonly beyondLastDigit = new Sample()
+  /** by twice the exponent for the absolute difference, and one more for the relative one */
+  readonly extremes = new Map<number, Extreme>()
+  readonly #maxDifferences = new Float64Array(2 * EXPONENTS)
+  /** the largest value of a pair that differs, within a factor of two */
   maxDiffering = 0
   fitsSingle = true
   isWhole = true
   wholeBits = 0
   #lastWhole = 0
+  #mayBeWidened: boolean
 
   // of printed numbers
   minDecimals = Infinity
@@ -98,36 +100,65 @@ export class Column {
   hasFractions = false
   hasIntegers = false
 
-  constructor(epsilon: number) {
+  readonly #budget: { extremes: number }
+
+  /** @param budget shared by all columns */
+  constructor(epsilon: number, budget: { extremes: number }) {
     this.epsilon = epsilon
+    this.#budget = budget
+    this.#mayBeWidened = epsilon < EPSILON.single
   }
 
-  add(a: number, b: number, precision: Precision | undefined): void {
-    if (precision === undefined) this.fitsSingle &&= Math.fround(a) === a && Math.fround(b) === b
-    else this.#addPrinted(precision)
-    // the zeros of a sparse array say nothing about its magnitude
-    if (a === 0 && b === 0) return
-    const magnitude = Math.min(Math.abs(a), Math.abs(b))
-    bits.setFloat64(0, magnitude, true)
-    const bucket = bits.getUint32(4, true) >>> BUCKET_SHIFT
-    this.histogram[bucket] = (this.histogram[bucket] as number) + 1
-    this.count++
-    if (this.isWhole) this.#addWhole(a, b, precision)
-    if (a === b) return this.identical.add(a, b)
-    this.differing.add(a, b)
+  /** Takes arrays, since a call for each pair would allocate its numbers. */
+  addAll(as: Float64Array, bs: Float64Array, locate: LocateIn, precision?: Precision): void {
+    const { histogram, identical, differing } = this
+    const sizes = this.#maxDifferences
+    for (let i = 0; i < as.length; i++) {
+      const a = as[i] as number
+      const b = bs[i] as number
+      const difference = Math.abs(a - b)
+      if (!(difference < Infinity)) {
+        if (Object.is(a, b)) continue
+        throw mismatchAt(locate(i))
+      }
+      if (precision !== undefined) this.#addPrinted(a, b, precision)
+      else if (this.#mayBeWidened) this.#mayBeWidened = this.fitsSingle = Math.fround(a) === a && Math.fround(b) === b
+      // the zeros of a sparse array say nothing about its magnitude
+      if (a === 0 && b === 0) continue
+      const magnitude = Math.min(Math.abs(a), Math.abs(b))
+      bits.setFloat64(0, magnitude, true)
+      const bucket = bits.getUint32(4, true) >>> BUCKET_SHIFT
+      histogram[bucket] = (histogram[bucket] as number) + 1
+      if (this.isWhole) this.#addWhole(a, b, precision)
+      const sample = a === b ? identical : differing
+      sample.add(a, b)
+      const slot = 2 * (bucket >>> 2)
+      if (difference > (sizes[slot] as number) || difference > (sizes[slot + 1] as number) * (magnitude || Infinity))
+        this.#keepExtreme(slot, { a, b, location: locate(i), precision: precision && { ...precision } })
+    }
+  }
+
+  #keepExtreme(firstSlot: number, extreme: Extreme): void {
+    const { a, b } = extreme
+    const sizes = [Math.abs(a - b), (RELATIVE_MARGIN * Math.abs(a - b)) / Math.min(Math.abs(a), Math.abs(b))]
     this.maxDiffering = Math.max(this.maxDiffering, Math.abs(a), Math.abs(b))
-    const difference = Math.abs(a - b)
-    const isLastDigit = precision !== undefined && difference <= unitAt(precision.decimals)
-    if (!isLastDigit && !isBeyondCancellation(difference, magnitude)) this.noisy.add(a, b)
+    for (const [i, size] of sizes.entries()) {
+      const slot = firstSlot + i
+      if (!(size > (this.#maxDifferences[slot] as number))) continue
+      this.#maxDifferences[slot] = size
+      if (!this.extremes.has(slot)) this.#budget.extremes--
+      if (this.#budget.extremes >= 0) this.extremes.set(slot, extreme)
+    }
   }
 
-  #addPrinted({ decimals, digits, hasInteger, fitsSingle }: Precision): void {
+  #addPrinted(a: number, b: number, { decimals, digits, hasInteger, fitsSingle }: Precision): void {
+    if (Math.abs(a - b) > unitAt(decimals)) this.beyondLastDigit.add(a, b)
     if (decimals < this.minDecimals) this.minDecimals = decimals
     if (decimals > this.maxDecimals) this.maxDecimals = decimals
     if (digits > this.maxDigits) this.maxDigits = digits
     if (hasInteger) this.hasIntegers = true
     else this.hasFractions = true
-    this.fitsSingle &&= fitsSingle
+    this.fitsSingle &&= fitsSingle()
   }
 
   #addWhole(a: number, b: number, precision: Precision | undefined): void {
@@ -138,6 +169,11 @@ export class Column {
     const spacing = magnitude * Math.max(this.epsilon, Math.fround(magnitude) === magnitude ? EPSILON.single : 0)
     const printed = precision === undefined ? 0 : unitAt(precision.decimals)
     this.wholeBits += Math.max(0, -Math.log2(Math.max(spacing, printed)))
+  }
+
+  /** pairs in which a value is not zero */
+  get count(): number {
+    return this.identical.count + this.differing.count
   }
 
   get isPrinted(): boolean {
@@ -168,17 +204,32 @@ export function medianOf(columns: readonly Column[]): number {
   return bits.getFloat64(0)
 }
 
+const [ONE_A, ONE_B] = [new Float64Array(1), new Float64Array(1)]
+
 export class Survey implements NumberSink {
   readonly columns: Column[] = []
   readonly #epsilonOf: (column: number) => number
+  readonly #budget = { extremes: MAX_EXTREMES }
 
   constructor(epsilonOf: (column: number) => number) {
     this.#epsilonOf = epsilonOf
   }
 
   add(index: number, a: number, b: number, locate: Locate, precision?: Precision): void {
-    const column = (this.columns[Math.min(index, MAX_COLUMNS)] ??= new Column(this.#epsilonOf(index)))
-    if (Math.abs(a - b) < Infinity) column.add(a, b, precision)
-    else if (!Object.is(a, b)) throw mismatchAt(locate)
+    ONE_A[0] = a
+    ONE_B[0] = b
+    this.#columnAt(index).addAll(ONE_A, ONE_B, locate, precision)
+  }
+
+  addAll(index: number, as: Float64Array, bs: Float64Array, locate: LocateIn): void {
+    this.#columnAt(index).addAll(as, bs, locate)
+  }
+
+  #columnAt(index: number): Column {
+    return (this.columns[Math.min(index, MAX_COLUMNS)] ??= new Column(this.#epsilonOf(index), this.#budget))
+  }
+
+  get hasAllExtremes(): boolean {
+    return this.#budget.extremes >= 0
   }
 }

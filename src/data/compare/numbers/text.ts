@@ -22,7 +22,7 @@ export async function compareText(pair: FilePair): Promise<void> {
 
 function walk({ regions, rule, report, demandsIdentity }: FilePair, syntax: TextSyntax, sink: NumberSink): void {
   const [a, b] = both(regions, region => new TextCursor(region))
-  const precision = { decimals: 0, digits: 0, hasInteger: false, fitsSingle: false }
+  const precision = { decimals: 0, digits: 0, hasInteger: false, fitsSingle: () => a.fitsSingle() && b.fitsSingle() }
   let line = 1
   let numbers = 0
   let column = 0
@@ -47,7 +47,6 @@ function walk({ regions, rule, report, demandsIdentity }: FilePair, syntax: Text
         precision.decimals = Math.max(a.decimals, b.decimals)
         precision.digits = Math.max(a.digits, b.digits)
         precision.hasInteger = a.isInteger || b.isInteger
-        precision.fitsSingle = a.fitsSingle() && b.fitsSingle()
         sink.add(column, a.value, b.value, locate, precision)
         // without a tolerance, even digits beyond double precision count
         if (watchesSpelling && !isSameText(a, b)) {

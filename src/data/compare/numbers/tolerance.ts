@@ -5,16 +5,18 @@ import {
   EPSILON,
   isBeyondCancellation,
   type Locate,
+  type LocateIn,
   MAX_COLUMNS,
   mismatchAt,
   type NumberSink,
   type Precision,
-  Survey
+  Survey,
+  unitAt
 } from './survey.ts'
 
 /** The floating-point numbers of two files. */
 export interface Numbers {
-  /** Is called twice, and checks everything besides these numbers itself. */
+  /** May be called twice, and checks everything besides these numbers itself. */
   readonly walk: (sink: NumberSink) => void | Promise<void>
   /** the name by which a rule selects a column; called after the first walk */
   readonly nameOf: (column: number) => string | undefined
@@ -24,10 +26,12 @@ export interface Numbers {
   readonly isTable?: boolean
 }
 
+const EXPONENT_BIAS = 1023
+
 /** A table with so many columns and so few rows holds vectors, and its columns are too short for a median. */
 const WIDE_TABLE = { minColumns: 32, maxRows: 16 } as const
 
-/** A first pass describes the columns, and a second one judges each pair by its column. */
+/** A first pass describes the columns, and usually settles the matter. A second one judges each pair by its column. */
 export async function compareNumbers(pair: FilePair, numbers: Numbers): Promise<void> {
   const { walk, nameOf, epsilonOf = () => EPSILON.double, isTable = false } = numbers
   const survey = new Survey(epsilonOf)
@@ -48,8 +52,30 @@ export async function compareNumbers(pair: FilePair, numbers: Numbers): Promise<
     return { limits: ofColumn, name, isNamed: named !== undefined, closeness, residual, noise: 0, hasFailed: false }
   })
   const judge = new Judge(judged, pair)
-  await walk(judge)
+  if (survey.hasAllExtremes && judged.every(column => passesForCertain(column, pair.rule))) {
+    // one of them is the largest accepted difference
+    for (const [index, { extremes }] of Object.entries(survey.columns))
+      for (const { a, b, location, precision } of extremes.values())
+        judge.add(Number(index), a, b, () => location, precision)
+  } else await walk(judge)
   judge.conclude()
+}
+
+/** True if the largest difference of each binary exponent is within the lowest limit for that exponent. */
+function passesForCertain({ limits, closeness }: JudgedColumn, { tolerance }: CompareRule): boolean {
+  const { extremes, isWhole, hasIntegers, hasFractions, maxDecimals } = limits.column
+  if (hasIntegers && !hasFractions) return false
+  if (isWhole || tolerance === 0) return extremes.size === 0
+  return [...extremes].every(([slot, { a, b }]) => {
+    const [difference, exponent] = [Math.abs(a - b), slot >> 1]
+    const magnitude = exponent === 0 ? 0 : 2 ** (exponent - EXPONENT_BIAS)
+    if (closeness !== undefined) return difference <= closeness.absolute + closeness.relative * magnitude
+    const limit =
+      tolerance === undefined
+        ? limits.lowestUsual(difference, magnitude)
+        : limits.stated(tolerance, magnitude, magnitude)
+    return difference <= Math.max(limit, hasFractions ? unitAt(maxDecimals) : 0)
+  })
 }
 
 export function namedCloseness({ columns }: CompareRule, name: string | undefined): Closeness | undefined {
@@ -106,13 +132,19 @@ class Judge implements NumberSink {
     this.#pair = pair
   }
 
+  addAll(index: number, as: Float64Array, bs: Float64Array, locate: LocateIn): void {
+    let i = 0
+    const locateCurrent: Locate = () => locate(i)
+    for (; i < as.length; i++) if (as[i] !== bs[i]) this.add(index, as[i] as number, bs[i] as number, locateCurrent)
+  }
+
   add(index: number, a: number, b: number, locate: Locate, precision?: Precision): void {
     const column = this.#columns[Math.min(index, MAX_COLUMNS)] as JudgedColumn
     const { limits, closeness } = column
     // "%g" prints 1.0 as 1, but appending ".0" must not give a column of integers a tolerance
     const isInteger = precision?.hasInteger === true && !limits.column.hasFractions && !column.isNamed
     const difference = Math.abs(a - b)
-    if (isInteger && difference === 0) throw mismatchAt(locate)
+    if (isInteger && difference === 0) throw mismatchAt(locate())
     if (!(difference > 0)) return
     const scale = limits.scaleOf(a, b)
     if (difference / scale > column.noise && difference > limits.unit(a, b, precision))
