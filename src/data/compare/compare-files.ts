@@ -11,7 +11,7 @@ import { compareNpy, compareSafetensors } from './numbers/arrays.ts'
 import { compareDatedText } from './numbers/dated-text.ts'
 import { compareParquet } from './numbers/parquet.ts'
 import { type Both, both, type FilePair, Mismatch, MissingTool, type Reader, type Reporter, SILENT } from './pair.ts'
-import { firstDifferingByte, Malformed, type Region, Unsupported } from './region.ts'
+import { firstDifferingByte, Malformed, Unsupported } from './region.ts'
 import { ruleFinder } from './rules.ts'
 import { withFiles } from './scratch.ts'
 

@@ -130,7 +130,7 @@ function nonFiniteNumber(file: string, tokenizerMessage: string): NightshiftErro
   const word = letter === 'N' ? 'NaN' : 'Infinity'
   return new NightshiftError(
     'NS_E_INPUT_UNREADABLE',
-    `${file} is not JSON: at byte ${position} it has a word such as ${word}, which Python writes but JSON does not allow`,
+    `${file} is not JSON: at byte ${position} it has a word such as ${word}, which Python writes`,
     { remedy: 'write null instead; "jq . FILE" replaces NaN with null, and Infinity with the largest number' }
   )
 }

@@ -10,15 +10,14 @@ export type Part = string | Region
 const MAX_EXIF_BYTES = 1024 * 1024
 
 /** Exif data counts apart from its dates, since it can turn a picture. */
-export function* exifOutline(exif: Region): Generator<Part> {
-  if (exif.size > MAX_EXIF_BYTES) return yield `Exif ${exif.digest()}`
+export function exifOutline(exif: Region): readonly Part[] {
+  if (exif.size > MAX_EXIF_BYTES) return [`Exif ${exif.digest()}`]
   const dates: Region[] = []
   const undated = exif.text(0, exif.size).replaceAll(/\d{4}:\d\d:\d\d \d\d:\d\d:\d\d/g, (date, at: number) => {
     dates.push(exif.slice(at, date.length))
     return ''
   })
-  yield `Exif ${exif.size} ${hash('sha256', undated)}`
-  yield* dates
+  return [`Exif ${exif.size} ${hash('sha256', undated)}`, ...dates]
 }
 
 /** Each chunk starts with its type. */

@@ -85,7 +85,7 @@ export function namedCloseness({ columns }: CompareRule, name: string | undefine
 /** A column that is all noise: at the rounding level of the other numbers, or else tiny beside them. */
 type Residual = 'rounding' | 'tiny' | undefined
 
-const RESIDUAL = { minDifference: 1e-3, doubleUnits: 2 ** 12, singleUnits: 64, maxMagnitude: 1000, margin: 30 } as const
+const RESIDUAL = { minDifference: 1e-3, doubleUnits: 2 ** 16, singleUnits: 64, maxMagnitude: 1000, margin: 30 } as const
 
 function residualTest(all: readonly ColumnLimits[]): (limits: ColumnLimits) => Residual {
   const largest = all.toSorted((a, b) => b.median - a.median).slice(0, 2)
