@@ -2,11 +2,11 @@
 // ("squatting"). Whoever else has write access along a path that the user typed is trusted.
 
 import { readlinkSync, type Stats } from 'node:fs'
-import { mkdir } from 'node:fs/promises'
 import { basename, delimiter, dirname, isAbsolute, join, resolve } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
 import { decodeOsString, osPath } from '../util/os-string.ts'
 import { containsPath, tryLstat, tryRealpath, tryStat } from './entries.ts'
+import { makeDirectories } from './make-directories.ts'
 
 /** Lists directories whose other writers the user trusts with state, such as a container's volume. */
 export const TEAM_FOLDERS = 'NIGHTSHIFT_TEAM_FOLDERS'
@@ -84,7 +84,7 @@ export function checkOwner(path: string): void {
 /** `mkdir -p` that throws as `checkOwner`. */
 export async function makeDirectory(path: string): Promise<void> {
   checkOwner(path)
-  if (tryStat(path)?.isDirectory() !== true) await mkdir(resolve(path), { recursive: true })
+  makeDirectories(resolve(path))
   // Another user may have won the race.
   checkOwner(path)
 }

@@ -1,10 +1,12 @@
 import { existsSync, type Stats } from 'node:fs'
-import { access, chmod, constants, lstat, mkdir, readdir, stat } from 'node:fs/promises'
+import { access, chmod, constants, lstat, readdir, stat } from 'node:fs/promises'
 import { homedir, tmpdir } from 'node:os'
 import { dirname, join, resolve } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
+import { orUndefined } from '../util/fallible.ts'
 import { cacheDirectory, privateDirectories } from '../util/paths.ts'
 import { containsPath } from './entries.ts'
+import { makeDirectories } from './make-directories.ts'
 import {
   checkOwner,
   checkStatePath,
@@ -22,7 +24,7 @@ import {
 export async function ensurePrivateDirectory(path: string): Promise<void> {
   // Check first: another user's symlink could redirect the chmod to any of our directories.
   checkStatePath(dirname(resolve(path)))
-  await mkdir(path, { recursive: true, mode: 0o700 })
+  makeDirectories(path, 0o700)
   if (process.platform === 'win32') return
   await checkOwnDirectory(path)
   await restrictToOwner(path)
@@ -97,7 +99,7 @@ export async function claimStateDirectories(): Promise<void> {
     checkStatePath(dir)
     // A command that needs the directory reports why it cannot be created.
     if (!containsPath(homedir(), resolve(dir)) || isSharedDirectory(tracePath(dir).end))
-      await mkdir(dir, { recursive: true, mode: 0o700 }).catch(() => undefined)
+      orUndefined(() => makeDirectories(dir, 0o700))
     await checkStateDirectory(dir)
   }
 }
@@ -110,7 +112,7 @@ export async function claimTempDirectory(): Promise<void> {
   if (isSafeTemporaryDirectory(resolve(tmpdir()))) return
   const own = join(cacheDirectory(), 'tmp')
   // A command that needs the directory reports why it cannot be created.
-  await mkdir(own, { recursive: true, mode: 0o700 }).catch(() => undefined)
+  orUndefined(() => makeDirectories(own, 0o700))
   process.env['TMPDIR'] = own
 }
 

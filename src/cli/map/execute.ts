@@ -1,6 +1,6 @@
-import { mkdir } from 'node:fs/promises'
 import { constants } from 'node:os'
 import { resolve } from 'node:path'
+import { makeDirectories } from '../../fs/make-directories.ts'
 import { syncFileSystems } from '../../fs/sync.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import type { Nightshift } from '../../sdk/client/nightshift.ts'
@@ -103,7 +103,7 @@ async function runPlan(
   { typed, options, request, job, output }: Call,
   signal: AbortSignal
 ): Promise<number> {
-  if (options.results !== undefined) await makeResultsDirectory(options.results)
+  if (options.results !== undefined) makeResultsDirectory(options.results)
   const joblog = options.joblog === undefined ? undefined : new Joblog(options.joblog)
   const { id, isDetached } = job.record
   const name = programOf(request.template)
@@ -181,11 +181,13 @@ async function runPlan(
   return isComplete || haltedSuccessfully(options.halt, progress) ? EXIT.done : EXIT.jobFailed
 }
 
-async function makeResultsDirectory(path: string): Promise<void> {
-  await mkdir(path, { recursive: true }).catch((cause: unknown) => {
+function makeResultsDirectory(path: string): void {
+  try {
+    makeDirectories(path)
+  } catch (cause) {
     throw new NightshiftError('NS_E_USAGE', `cannot create the directory of --results: ${errorMessage(cause)}`, {
       remedy: 'name a directory that you can write to',
       cause
     })
-  })
+  }
 }

@@ -1,9 +1,10 @@
 import { createHash } from 'node:crypto'
-import { mkdir, writeFile } from 'node:fs/promises'
+import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { CommandOutcome, LiveOutput } from '../../commands/client/types.ts'
 import type { MappedCommand } from '../../commands/client/template/expand.ts'
 import { type Arguments, commandText, fillWord } from '../../commands/client/template/replacement.ts'
+import { makeDirectories } from '../../fs/make-directories.ts'
 import { errorLine } from '../../util/error-line.ts'
 import { escapeControls } from '../output.ts'
 import type { StreamName } from './hangup.ts'
@@ -144,7 +145,7 @@ async function causeOf({ stderr }: Outcome): Promise<string> {
 async function saveResults(root: string, { command: { args }, stdout, stderr }: Outcome): Promise<void> {
   const parts = args.values.flatMap(({ text }, i) => [args.names?.[i] ?? String(i + 1), text])
   const directory = join(root, ...(parts.length === 0 ? [String(args.seq)] : parts).map(directoryName))
-  await mkdir(directory, { recursive: true })
+  makeDirectories(directory)
   await writeFile(join(directory, 'seq'), String(args.seq))
   await writeFile(join(directory, 'stdout'), stdout.read())
   await writeFile(join(directory, 'stderr'), stderr.read())

@@ -1,6 +1,7 @@
-import { accessSync, constants, mkdirSync } from 'node:fs'
+import { accessSync, constants } from 'node:fs'
 import { dirname, join, relative, resolve } from 'node:path'
 import { containsPath, tryLstat, tryStat } from '../../fs/entries.ts'
+import { makeDirectories } from '../../fs/make-directories.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { osPath } from '../../util/os-string.ts'
 import { isEnvironment, projectFilter } from '../../fs/project.ts'
@@ -67,7 +68,7 @@ function isUserDirectory(path: string): boolean {
 
 function ensureDirectory(path: string): string {
   try {
-    mkdirSync(path, { recursive: true })
+    makeDirectories(path)
     return path
   } catch (cause) {
     throw new NightshiftError('NS_E_OUTPUT_UNWRITABLE', `cannot write to ${path}: ${errorMessage(cause)}`, {
