@@ -127,9 +127,14 @@ export class ConflictResolver<C extends FilledCommand> {
     // A command that has created a shared file by appending has appended all of it.
     const appends = assessments.filter(({ path, access }) => access.use === 'appended' && uses.has(path))
     const created = new Set(appends.map(({ change }) => change))
-    const changes = result.changes.map((change): Change =>
-      change.kind === 'file' && created.has(change) ? { ...change, kind: 'append', baseSize: 0 } : change
+    const overwritten = new Set(
+      assessments.flatMap(({ change, access }) => (access.use === 'overwritten' ? change : []))
     )
+    const changes = result.changes.map((change): Change => {
+      if (change.kind === 'file' && created.has(change)) return { ...change, kind: 'append', baseSize: 0 }
+      const isWhole = change.kind === 'append' && change.baseSize === 0 && overwritten.has(change)
+      return isWhole ? { ...change, kind: 'file' } : change
+    })
     await this.#session.take(task, { ...result, changes, rank })
     this.#paths.record(task, rank, assessments)
     for (const { path, access } of assessments) {

@@ -9,6 +9,7 @@ import type { BackendResult, CommandSession } from '../session.ts'
 import type { PlannedTask } from '../tasks.ts'
 import type { Change, PathUse } from '../transaction.ts'
 import type { FilledCommand } from '../types.ts'
+import { type BlindWrite, type Conflict, decide, type Update } from './decide.ts'
 import { mayBeHeader, openingOf, redirectedUse, repeatsHeader } from './path-use.ts'
 
 /** One run of a command, whose result is yet to be committed. */
@@ -33,13 +34,7 @@ interface Subject {
 }
 
 export interface Assessment extends Subject {
-  /**
-   * - `stale`: the command has read a version that another command has replaced.
-   * - `edited`: the same, but something outside the job has replaced it.
-   * - `filled`: it has acted on the file being missing or empty, which it no longer is.
-   * - `unknown`: it may have read the file, and a run with its reads traced will tell.
-   */
-  readonly conflict: 'stale' | 'edited' | 'filled' | 'unknown' | undefined
+  readonly conflict: Conflict | undefined
 }
 
 /** A file that a command of this job has changed. */
@@ -72,7 +67,7 @@ export class SharedPaths<C extends FilledCommand> {
   /** Leaves out the changes that cannot conflict: those to directories, symlinks, attributes and empty lock files. */
   async assess(run: ObservedRun<C>): Promise<Assessment[]> {
     if (!changedDefaults.rerunsConflicts && !this.#session.isChained) return []
-    const { list, sync, uses } = this.#session.context
+    const { list, sync, uses, notices } = this.#session.context
     const assessments: Assessment[] = []
     for (const [i, change] of run.result.changes.entries()) {
       if (change.kind === 'directory' || change.kind === 'symlink') continue
@@ -85,7 +80,11 @@ export class SharedPaths<C extends FilledCommand> {
       if (isLock || current?.isDirectory() === true) continue
       const access = run.accesses?.[i] ?? { use: await this.#assumedUse(run, path, change) }
       const subject = { path, change, current, access, isGuessed: run.accesses === undefined && run.outsideRuns > 0 }
-      assessments.push({ ...subject, conflict: await this.#conflictOf(run, subject) })
+      const { use } = access
+      const isBlind = use === 'appended' || use === 'overwritten'
+      const verdict = decide(isBlind ? await this.#blindWrite(run, subject, use) : this.#update(run, subject, use))
+      if (verdict === 'repeated-line') notices.file('sameOpening', list.root.display(path))
+      assessments.push({ ...subject, conflict: verdict === 'repeated-line' ? undefined : verdict })
     }
     return assessments
   }
@@ -126,43 +125,38 @@ export class SharedPaths<C extends FilledCommand> {
     )
   }
 
-  async #conflictOf(run: ObservedRun<C>, subject: Subject): Promise<Assessment['conflict']> {
+  #update(run: ObservedRun<C>, subject: Subject, use: Update['use']): Update {
     const { path, change, current, access } = subject
     const { context, committer, isChained } = this.#session
-    if (access.use === 'appended' || access.use === 'overwritten') {
-      // What an earlier release takes for an append lacks the file's first part, which must still be there.
-      if (access.use === 'overwritten' && change.kind === 'append' && current?.size !== change.baseSize) return 'stale'
-      return (await this.#reliesOnEmptiness(run, subject)) ? 'filled' : undefined
-    }
     const shared = this.#paths.get(path)
     const isDeferred = committer.isDeferred(path)
     const stamp = accessStamp(current)
-    if (!isDeferred && access.seen === stamp && shared?.replaced.has(stamp) !== true) return undefined
-    if (shared === undefined) return this.#wasEdited(run, subject) ? 'edited' : undefined
-    // Otherwise the use decides whether the earlier version is kept.
-    const keepsNothing = isChained || (context.isSequential && (context.overwrite || change.kind !== 'file'))
-    if (access.use === 'unknown' && !keepsNothing && run.outsideRuns === 0) return 'unknown'
     const shown = run.shown?.get(path)
-    const isInOrder = shown === undefined ? this.#follows(run, path, shared) : shown.last === shared.last
-    if (isDeferred || !isInOrder) return 'stale'
-    return this.#wasEdited(run, subject) ? 'edited' : undefined
+    const isInOrder = shown === undefined ? shared && this.#follows(run, path, shared) : shown.last === shared?.last
+    return {
+      use,
+      hasConnected: run.outsideRuns > 0,
+      isCurrent: !isDeferred && access.seen === stamp && shared?.replaced.has(stamp) !== true,
+      lastChange: shared && (isInOrder === true && !isDeferred ? 'seen' : 'missed'),
+      keepsVersions: !isChained && !(context.isSequential && (context.overwrite || change.kind !== 'file')),
+      wasEdited: this.#wasEdited(run, subject)
+    }
   }
 
-  async #reliesOnEmptiness(
+  async #blindWrite(
     { task, outsideRuns, result }: ObservedRun<C>,
-    { path, change, access }: Subject
-  ): Promise<boolean> {
-    if (access.emptiness === undefined || !('content' in change) || this.#isEmpty(path)) return false
-    const { notices, list } = this.#session.context
-    if (redirectedUse(list, this.#code, task, path) !== undefined) return false
-    const wasChecked = access.emptiness === 'checked'
-    if (access.use === 'overwritten') return wasChecked && (this.#paths.has(path) || result.wasSent?.(path) !== false)
-    if (wasChecked && outsideRuns === 0) return true
-    if (!repeatsHeader(await this.#openingAt(path), await openingOf(change.content))) return false
-    // The entries of a log may begin alike too, and a log is no reason to repeat a request.
-    if (wasChecked || outsideRuns === 0 || (TABLE.test(path) && access.isRedirection !== true)) return true
-    notices.file('sameOpening', list.root.display(path))
-    return false
+    { path, change, current, access }: Subject,
+    use: BlindWrite['use']
+  ): Promise<BlindWrite> {
+    const lacksBase = change.kind === 'append' && change.baseSize > 0 && current?.size !== change.baseSize
+    const facts = { use, hasConnected: outsideRuns > 0, lacksBase, emptiness: undefined, repeatedLine: undefined }
+    if (access.emptiness === undefined || !('content' in change) || this.#isEmpty(path)) return facts
+    // The shell does not care what a file holds, and on another machine a file that was not sent is always missing.
+    const isUnsent = use === 'overwritten' && !this.#paths.has(path) && result.wasSent?.(path) === false
+    if (isUnsent || redirectedUse(this.#session.context.list, this.#code, task, path) !== undefined) return facts
+    const isRepeated = repeatsHeader(await this.#openingAt(path), await openingOf(change.content))
+    const kind = TABLE.test(path) && access.isRedirection !== true ? 'table' : 'text'
+    return { ...facts, emptiness: access.emptiness, repeatedLine: isRepeated ? kind : undefined }
   }
 
   /** Commands that use a file in different ways change it in the order of their commits, like those that read it. */
@@ -200,7 +194,9 @@ export class SharedPaths<C extends FilledCommand> {
     const { list, uses, writers } = this.#session.context
     const evident = accesses === undefined ? redirectedUse(list, this.#code, task, path) : 'read'
     if (evident !== undefined || outsideRuns === 0 || uses.get(path) === 'read') return evident ?? 'read'
-    if (change.kind !== 'file') return change.kind === 'append' ? 'appended' : 'read'
+    // Whatever is written to an empty file begins with its old content.
+    if (change.kind === 'append') return change.baseSize > 0 ? 'appended' : 'overwritten'
+    if (change.kind !== 'file') return 'read'
     const isNew = (this.#paths.get(path)?.replaced.size ?? 0) === 0 && (this.#paths.has(path) || this.#isEmpty(path))
     if (!isNew || (await openingOf(change.content)).includes('\0')) return 'read'
     return writers.has(path) ? 'overwritten' : (uses.get(path) ?? 'overwritten')
