@@ -1,6 +1,7 @@
 import * as fs from 'node:fs'
 import { dirname, join } from 'node:path'
 import { type Stamp, stampOf, tryLstat, tryStat } from './entries.ts'
+import { makeDirectories } from './make-directories.ts'
 import { osPath } from '../util/os-string.ts'
 import { RootedDir } from './rooted-dir.ts'
 
@@ -41,7 +42,7 @@ export function applyOperation(operation: Operation): void {
     case 'remove':
       return remove(operation)
     case 'mkdir':
-      return makeDirectory(path)
+      return makeDirectories(path)
     case 'attributes':
       return setAttributes(path, operation)
     case 'append':
@@ -63,15 +64,11 @@ export function backupRemovals(operation: Operation): readonly Operation[] {
   return [backup, ...inside].reverse().map(path => removal(path, fs.lstatSync(osPath(path))))
 }
 
-function makeDirectory(path: string): void {
-  if (tryStat(path)?.isDirectory() !== true) fs.mkdirSync(osPath(path), { recursive: true })
-}
-
 function install({ path, from, expected, backup, isUntrusted }: Operation & { op: 'install' }): void {
   if (tryLstat(from) === undefined) return
   const current = tryLstat(path)
   if (current === undefined) {
-    if (dirname(from) !== dirname(path)) makeDirectory(dirname(path))
+    if (dirname(from) !== dirname(path)) makeDirectories(dirname(path))
   } else if (isUntrusted === true && stampOf(current) !== expected) throw new Error(`${path} was changed meanwhile`)
   else if (backup !== undefined || stampOf(current) !== expected) keep(path, current, backup ?? backupName(path))
   fs.renameSync(osPath(from), osPath(path))
@@ -79,36 +76,47 @@ function install({ path, from, expected, backup, isUntrusted }: Operation & { op
 
 /** Backs up a file, by hard link where possible so that running commands never find it missing. */
 function keep(path: string, current: fs.Stats, backup: string): void {
-  const taken = tryLstat(backup)
-  if (taken?.ino === current.ino) return
-  const name = osPath(taken === undefined ? backup : backupName(path))
+  if (tryLstat(backup)?.ino === current.ino) return
+  backUp(path, backup, name => {
+    try {
+      if (current.isFile()) return fs.linkSync(osPath(path), osPath(name))
+    } catch {
+      // This file system has no hard links.
+    }
+    fs.renameSync(osPath(path), osPath(name))
+  })
+}
+
+/** If the planned name is taken or out of reach, the backup goes beside the file. */
+function backUp(path: string, planned: string, moveTo: (name: string) => void): void {
+  if (tryLstat(planned) !== undefined) return moveTo(backupName(path))
   try {
-    if (current.isFile()) return fs.linkSync(osPath(path), name)
+    makeDirectories(dirname(planned), 0o700)
+    moveTo(planned)
   } catch {
-    // This file system has no hard links.
+    moveTo(backupName(path))
   }
-  fs.renameSync(osPath(path), name)
 }
 
 function remove({ path, expected, inode, backup }: Operation & { op: 'remove' }): void {
   const current = tryLstat(path)
   if (current === undefined || stampOf(current) !== expected || current.ino !== inode) return
-  if (backup !== undefined)
-    fs.renameSync(osPath(path), osPath(tryLstat(backup) === undefined ? backup : backupName(path)))
+  if (backup !== undefined) backUp(path, backup, name => fs.renameSync(osPath(path), osPath(name)))
   else if (!current.isDirectory()) fs.unlinkSync(osPath(path))
   else if (fs.readdirSync(osPath(path)).length === 0) fs.rmdirSync(osPath(path))
 }
 
+/** Does not follow a symlink to set its time. */
 export function setAttributes(
   path: string,
   { mode, modifiedMs }: { readonly mode?: number | undefined; readonly modifiedMs?: number | undefined }
 ): void {
-  const current = tryStat(path)
+  const current = tryStat(path) ?? tryLstat(path)
   if (current === undefined) return
   try {
     // A Date is the only way to pass a time before 1970.
     if (modifiedMs !== undefined)
-      fs.utimesSync(osPath(path), current.atime, modifiedMs < 0 ? new Date(modifiedMs) : modifiedMs / 1000)
+      fs.lutimesSync(osPath(path), current.atime, modifiedMs < 0 ? new Date(modifiedMs) : modifiedMs / 1000)
     const inherited = current.isDirectory() ? current.mode & SETGID : 0
     if (mode !== undefined && (mode | inherited) !== (current.mode & 0o7777))
       fs.chmodSync(osPath(path), mode | inherited)
@@ -123,7 +131,7 @@ export function setAttributes(
  * fails, the file gets its old length back, so that the whole append can be repeated.
  */
 function append({ path, offset, parts }: Operation & { op: 'append' }): void {
-  makeDirectory(dirname(path))
+  makeDirectories(dirname(path))
   const fd = fs.openSync(osPath(path), 'a+')
   const end = fs.fstatSync(fd).size
   let lengthBefore = Math.min(offset, end)

@@ -47,10 +47,15 @@ function repositoryAround(directory: string): string | undefined {
   return directory === dirname(directory) ? undefined : repositoryAround(dirname(directory))
 }
 
-export function readIgnoreRules(directory: string, names: readonly string[]): Ignore | undefined {
+export function readIgnoreRules(
+  directory: string,
+  names: readonly string[],
+  isWanted: (rule: string) => boolean = () => true
+): Ignore | undefined {
   const files = names.map(name => join(directory, name)).filter(file => tryStat(file)?.isFile() === true)
   if (files.length === 0) return undefined
-  return ignore({ ignorecase: false, allowRelativePaths: true }).add(files.map(readText).join('\n'))
+  const rules = files.flatMap(file => readText(file).split('\n')).filter(isWanted)
+  return ignore({ ignorecase: false, allowRelativePaths: true }).add(rules)
 }
 
 function readText(file: string): string {

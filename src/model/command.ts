@@ -108,6 +108,13 @@ export function sharingOf(env: CommandJobSpec['env']): (typeof SHARING_MODES)[nu
   return SHARING_MODES.find(mode => mode === wanted) ?? 'snapshot'
 }
 
+export const LOCALHOST_MODES = ['caller', 'worker'] as const
+
+/** Whose `localhost` a command on another machine means. Like `sharingOf`, it is a variable of the job. */
+export function localhostOf(env: CommandJobSpec['env']): (typeof LOCALHOST_MODES)[number] {
+  return env['NIGHTSHIFT_LOCALHOST'] === 'worker' ? 'worker' : 'caller'
+}
+
 /** From the SIGINT of an interrupted command to its SIGKILL. */
 export const INTERRUPT_GRACE_MS = 3000
 
@@ -236,7 +243,8 @@ export type PathChange = { readonly path: string } & (
   | ({ readonly kind: 'attributes' } & Attributes)
   /** a new directory, or one with a new mode */
   | ({ readonly kind: 'directory' } & Attributes)
-  | { readonly kind: 'symlink'; readonly target: string }
+  /** workers up to release 0.5 send no time */
+  | { readonly kind: 'symlink'; readonly target: string; readonly mtimeMs?: number }
   /** a file, a symlink, or a directory that is empty by now */
   | { readonly kind: 'remove' }
 )
@@ -308,6 +316,8 @@ export interface CommandResult {
   readonly fileAccesses?: readonly (FileAccess | null)[] | undefined
   /** how many of the command's runs so far may have had effects outside its files; absent if none */
   readonly outsideRuns?: number | undefined
+  /** this run was observed to connect to something; absent from workers up to release 0.5 */
+  readonly hasConnected?: boolean | undefined
   /** set if `stderr` is too large to be inline, and ends with a complaint of a missing file */
   readonly missesFile?: boolean | undefined
   /** what differed from a run in the shell, for the user */

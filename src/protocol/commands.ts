@@ -102,7 +102,10 @@ export interface FileAnswer {
 /** What a command is about to do, and needs the scheduler's permit for. */
 export type Intent =
   /** its first connection to a loopback address, or to anything else */
-  { readonly kind: 'loopback' | 'outside' } | { readonly kind: 'lock'; readonly path: string }
+  | { readonly kind: 'loopback' | 'outside' }
+  /** a connection to a port on which nothing listens there. It counts only if something does on the caller's machine */
+  | { readonly kind: 'loopback'; readonly unusedPort: number }
+  | { readonly kind: 'lock'; readonly path: string }
 
 export interface Assignment {
   readonly command: CommandSpec

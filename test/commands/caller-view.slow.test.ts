@@ -192,7 +192,8 @@ it('keeps the view when a command renames a directory', async () => {
   await until(() => job.events.some(event => event.type === 'status' && event.slots === 4))
   await job.add(shell(...Array<string>(4).fill(`perl -e 'rename "old", "new" or die $!'`)))
   const { results } = await job.done
-  expect(results).toMatchObject(Array(4).fill({ exitCode: 0, machine: 'laptop' }))
+  expect(results).toMatchObject(Array(4).fill({ exitCode: 0, attempts: 1 }))
+  expect(results.filter(({ usedView }) => usedView)).toHaveLength(2)
 })
 
 it('fetches only the part of a large file that is read', async () => {

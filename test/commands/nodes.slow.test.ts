@@ -69,7 +69,7 @@ describe.each(['local', 'remote'] as const)('placement %s', placement => {
     expect(text(results[2]?.stdout).trim()).not.toBe(await readlink('/proc/self/ns/net'))
   })
 
-  it('falls back to a copy for a rename that an overlay cannot do', async () => {
+  it('renames a directory', async () => {
     const cwd = await cluster.project()
     await mkdir(join(cwd, 'd'))
     const { results } = await cluster.run({ cwd, placement, tries: 1 }, shell(`perl -e 'rename "d", "e" or die $!'`), {

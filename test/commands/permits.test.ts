@@ -82,3 +82,25 @@ it('restarts one of two commands that wait for the locks of each other', () => {
   scheduler.returned(desktop, [2])
   expect([...answers, ...plan()]).toEqual(['permit 1', 'permit 2', 'cancel 2', 'permit 1', 'run 2 on laptop'])
 })
+
+it.each([
+  ['its first connection', [], {}, 'cancel 1'],
+  ['a later one', ['outside'], {}, 'permit 1'],
+  ['a job in which each machine has its own', [], { NIGHTSHIFT_LOCALHOST: 'worker' }, 'permit 1']
+] as const)('moves a command to the localhost of the caller, or not: %s', (_, earlier, env, answer) => {
+  const { ask } = startJob({ env })
+  for (const kind of earlier) ask(1, { kind })
+  expect(ask(1, { kind: 'loopback' })).toEqual([answer])
+})
+
+it.each([
+  ['a withheld file', { exitCode: 1, failure: { code: 'NEEDS_CALLER', message: '', remedy: '' } }],
+  ['a file that a snapshot lacks', { exitCode: 0, missesFile: true }],
+  ['a program that a snapshot lacks', { exitCode: 127 }]
+] as const)('moves a command for %s only if it has not connected', (_, ending) => {
+  const { scheduler, desktop, plan } = startJob()
+  plan()
+  const rest = { machine: '', slot: 1, stdout: EMPTY, stderr: EMPTY, changes: [], attempts: 1, startedAt: 0, wallMs: 1 }
+  for (const seq of [1, 2]) scheduler.result(desktop, { ...rest, ...ending, seq, hasConnected: seq === 1 }, 1)
+  expect(plan()).toEqual(['NOT_REPEATED 1', 'run 2 on laptop'])
+})

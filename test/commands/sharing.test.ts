@@ -30,6 +30,7 @@ const SHARED = [
   'project/.gitignore',
   'project/.env.d/lib',
   'project/ca.pem',
+  'project/deep/weights.owner-only',
   'project/data.old',
   'project/token_1.json',
   '.profile',
@@ -49,7 +50,7 @@ const WITHHELD = [
 ]
 const CONTENT: Record<string, string> = {
   '.bashrc': 'export OPENAI_API_KEY="abc"',
-  'project/deep/.gitignore': 'unversioned*',
+  'project/deep/.gitignore': 'unversioned*\n*.owner-only',
   'project/deploy.pem': KEY,
   'project/.git/config': 'url = https://me:word@example.org/x',
   'project/.nightshiftignore': 'ignored/'
@@ -211,7 +212,7 @@ it('keeps the same credentials out of a snapshot, also behind a symlink, unless 
 it('keeps them out of the snapshot for function calls', async () => {
   const files = new ProjectFiles(cwd, [])
   const { entries } = await new LiveSnapshot([cwd], [], path => files.withholds(path)).list()
-  expect(filesOf(entries)).toEqual(SHARED.filter(name => /^project\/\w/.test(name)).sort())
+  expect(filesOf(entries)).toEqual(SHARED.filter(name => /^project\/\w/.test(name) && !name.includes('deep/')).sort())
 })
 
 it('sends a credential that a command names, and asks about one in a directory that it names', () => {

@@ -10,7 +10,7 @@ import {
 } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { afterAll, describe, expect, it, onTestFinished } from 'vitest'
 import { jobDirectories } from '../../src/commands/shared/environment.ts'
 import { MemoryPool } from '../../src/commands/runtime/memory.ts'
 import { ResultContent } from '../../src/commands/runtime/result-content.ts'
@@ -88,11 +88,8 @@ it.each(['directory', 'snapshot'] as const)('gives each command in a copy of a %
 describe('an overlay that outlasts commands which only add files', () => {
   const ADDING = 'echo 1 > top; echo 2 > out/added; echo 3 > d/e/added; mkdir -p new/er; ln -s top new/er/link'
 
-  /** The clock stands still, so that the mount never becomes too old. */
   async function openUsedSlot() {
     const slot = await openSlot('overlay', 'directory')
-    vi.useFakeTimers({ toFake: ['Date'], now: Date.now() + 1 })
-    onTestFinished(() => void vi.useRealTimers())
     await slot.run(ADDING)
     return slot
   }
@@ -100,7 +97,12 @@ describe('an overlay that outlasts commands which only add files', () => {
   it('is rid of them without a new mount', async () => {
     const { dir } = await openUsedSlot()
     const [slot = ''] = readdirSync(dir)
-    expect(readdirSync(join(dir, slot, '0/upper'), { recursive: true }).sort()).toEqual(['d', 'd/e', 'out'])
+    expect(readdirSync(join(dir, slot, '0/upper'), { recursive: true }).sort()).toEqual([
+      '.nightshift-old',
+      'd',
+      'd/e',
+      'out'
+    ])
   })
 
   it('gives what bash gives', async () => {
@@ -128,11 +130,10 @@ describe('an overlay that outlasts commands which only add files', () => {
     expect(await run('touch d/other')).toMatchObject({ changes: [{ kind: 'file', path: 'd/other' }] })
   })
 
-  it('is mounted again once it is old', async () => {
+  it('shows what was committed since the last command', async () => {
     const { cwd, run } = await openUsedSlot()
     await run('test -e late')
     writeFileSync(join(cwd, 'late'), 'committed')
-    vi.advanceTimersByTime(1000)
     expect(await run('cat late')).toMatchObject({ stdout: { data: btoa('committed') }, changes: [] })
   })
 })

@@ -1,5 +1,5 @@
 import { type Command, Option } from 'commander'
-import { SHARING_MODES } from '../../model/command.ts'
+import { LOCALHOST_MODES, SHARING_MODES } from '../../model/command.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { numberIn, repeatable, integerInRange } from '../options.ts'
 import { byteChips } from '../job/job-options.ts'
@@ -60,6 +60,7 @@ export interface MapOptions extends CommandOptions, VerificationOptions {
   readonly inPlace?: boolean
   readonly write?: readonly string[]
   readonly overwrite?: boolean
+  readonly localhost?: (typeof LOCALHOST_MODES)[number]
   readonly share?: (typeof SHARING_MODES)[number]
   readonly basefile?: readonly string[]
   readonly transferfile?: readonly string[]
@@ -208,6 +209,11 @@ export function withMapOptions(command: Command): Command {
     .optionsGroup('Execution:')
     .option('--image <name|dir>', 'run in this container image, or in one built from the image.json of this directory')
     .option('--network', 'allow network access; implied when every input is a URL')
+    .addOption(
+      new Option('--localhost <whose>', 'worker: commands use the localhost of their machine; default caller').choices(
+        LOCALHOST_MODES
+      )
+    )
     .option('-j, --jobs <n>', 'commands at once on all machines together: 4, +2, -1, 200%, or 0 for many', parseJobs)
     .option('--chunk <n>', 'commands sent to a machine at once; default: by measured time', integerInRange(1, 100_000))
     .option('--retries <n>', 'attempts of a command; default 2; 1 repeats no request', integerInRange(1, 100))

@@ -82,6 +82,7 @@ export async function commandRequestOf(
     ...pick(options, VERIFICATION_OPTIONS),
     overwrite,
     share: options.share,
+    localhost: options.localhost,
     envNames: options.env?.flatMap(names => names.split(',')),
     network: options.network ?? (isOnline && 'implied'),
     halt: options.halt,

@@ -61,13 +61,14 @@ export function specExtension(request: Pick<CommandRequest, 'tries' | 'isChained
   return { maxOutsideRuns: isChained === true ? undefined : tries, resourceLimits }
 }
 
-/** See `sharingOf`. */
-function sharingVariables(request: Pick<CommandRequest, 'share' | 'base' | 'env'>): NodeJS.ProcessEnv {
-  const { share, base = [], env = process.env } = request
+/** See `sharingOf` and `localhostOf`. */
+function sharingVariables(request: Pick<CommandRequest, 'share' | 'localhost' | 'base' | 'env'>): NodeJS.ProcessEnv {
+  const { share, localhost, base = [], env = process.env } = request
   const basefiles = base.slice(0, MAX_BASEFILES).map(({ hostPath }) => hostPath)
   const all = [env['NIGHTSHIFT_BASEFILES'] ?? [], basefiles].flat()
   return {
     ...(share === undefined ? {} : { NIGHTSHIFT_SHARE: share }),
+    ...(localhost === undefined ? {} : { NIGHTSHIFT_LOCALHOST: localhost }),
     ...(basefiles.length === 0 ? {} : { NIGHTSHIFT_BASEFILES: all.join(delimiter) })
   }
 }

@@ -89,7 +89,7 @@ type RunNote =
   | { readonly type: 'notice'; readonly notice: CommandNotice }
   | { readonly type: 'project' | 'variables'; readonly stamps: Stamps }
   | { readonly type: 'started'; readonly key: string; readonly reads: Stamps }
-  | { readonly type: 'staging'; readonly directory: string }
+  | { readonly type: 'staging' | 'backups'; readonly directory: string }
   | ({ readonly type: 'commit' } & Commit)
   | { readonly type: 'applied'; readonly stamps: Stamps }
   | { readonly type: 'failed'; readonly keys: readonly string[]; readonly problem: string }
@@ -154,6 +154,8 @@ export class Journal {
   readonly deferred = new Map<string, DeferredWrite>()
   /** by path, in ascending order */
   readonly appended = new Map<string, AppendedRange[]>()
+  /** where this run and earlier ones have hidden backups */
+  readonly backupRoots = new Set<string>()
   readonly openJobs = new Map<string, RecordedJob>()
   readonly legacyExitCodes = new Map<string, number>()
   readonly legacyOutputs: Extract<LegacyNote, { paths: unknown }>[] = []
@@ -222,6 +224,9 @@ export class Journal {
         break
       case 'staging':
         run.staging.push(note.directory)
+        break
+      case 'backups':
+        this.backupRoots.add(note.directory)
         break
       case 'commit':
         run.unapplied.push(note)
@@ -314,6 +319,7 @@ export class Journal {
   async clear(): Promise<void> {
     this.#notes.replace([])
     this.#staging.clear()
+    this.backupRoots.clear()
     this.entries.clear()
     for (const id of this.#runs.keys()) await removeFile(this.#spoolOf(id))
   }
@@ -325,6 +331,11 @@ export class Journal {
   sync(): void {
     this.#notes.sync()
     this.#hasSynced = true
+  }
+
+  noteBackups(directory: string): void {
+    if (!this.backupRoots.has(directory)) this.add([{ type: 'backups', directory }])
+    this.backupRoots.add(directory)
   }
 
   noteJob(note: JobNote): void {
@@ -436,7 +447,8 @@ function apply(commits: readonly Commit[]): readonly RunNote[] {
       failures.push(isAppend ? { type: 'postponed', ids: settles, problem } : { type: 'failed', keys, problem })
     }
   const applied = commits.flatMap(({ operations }) => operations)
-  syncPathsNow(applied.map(({ op, path }) => (op === 'attributes' ? path : dirname(path))))
+  const backups = applied.flatMap(step => ('backup' in step && step.backup !== undefined ? dirname(step.backup) : []))
+  syncPathsNow([...backups, ...applied.map(({ op, path }) => (op === 'attributes' ? path : dirname(path)))])
   const stamps = commits.flatMap(({ effects }) => effects.map(({ path }) => [path, stampAt(path)] as const))
   return [...failures, { type: 'applied', stamps }]
 }

@@ -145,7 +145,7 @@ export class Resumption<C extends FilledCommand> {
    * Reverts a command's effects so that it reruns on the original files. Its outputs become backups, and files
    * modified since are left alone.
    */
-  undo({ key }: PlannedTask<C>): readonly Operation[] {
+  undo({ key }: PlannedTask<C>, hidden: (backup: string) => string): readonly Operation[] {
     const entry = this.#undoable(key)
     if (entry === undefined) return []
     const own = entry.effects.filter(
@@ -166,7 +166,7 @@ export class Resumption<C extends FilledCommand> {
       }
       if (isRestorable(backup)) return [{ op: 'install', path, from: backup, expected: stampOf(info) }]
       if (kind !== 'created' || info === undefined || isInRepositoryMetadata(path)) return []
-      return [removal(path, info, backupName(path))]
+      return [removal(path, info, hidden(backupName(path)))]
     })
   }
 

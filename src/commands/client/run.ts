@@ -6,6 +6,7 @@ import { abortable } from '../../util/deadline.ts'
 import { FileFinder } from './template/file-finder.ts'
 import { CommandJob } from './command-job.ts'
 import { Committer } from './committer.ts'
+import { HiddenBackups, releaseAbandonedBackups } from './hidden-backups.ts'
 import type { ChunkJobs } from './isolated/chunk-jobs.ts'
 import { Journal, type Stamps } from './journal.ts'
 import { type CommandNotice, Notices } from './notices.ts'
@@ -24,6 +25,7 @@ import type {
 } from './types.ts'
 import { withHalt } from './halt.ts'
 import { VariableRecorder } from './variables.ts'
+import { writableDirectories } from './view.ts'
 
 /**
  * How commands with these options run on a coordinator.
@@ -49,9 +51,9 @@ async function takesCommandJobs(client: JobClient): Promise<boolean> {
     const { machines, unsupported } = await client.get<CommandCapacity>('/v1/computing/commands/capacity')
     return machines.length > 0 || unsupported.length === 0
   } catch (error) {
-    if (['NS_E_NO_COORDINATOR', 'NS_E_UNAUTHORIZED'].includes(asNightshiftError(error).code)) throw error
-    // An older coordinator has no such route.
-    return false
+    // A coordinator before release 0.3 has no such route, and later ones refuse it to API keys.
+    if (['NS_E_USAGE', 'NS_E_FORBIDDEN'].includes(asNightshiftError(error).code)) return false
+    throw error
   }
 }
 
@@ -73,6 +75,7 @@ export async function planCommands<C extends FilledCommand>(
     )
   await checkSentFiles(request, allowsUntrustedWorkers(request))
   const journal = await Journal.open(cwd, [{ words: template.words, mark: template.mark }, image], request.job)
+  releaseAbandonedBackups(journal, cwd)
   const { job } = journal
   const hasBegun = job.round > 1 || (job.delivered?.size ?? 0) > 0
   if (hasBegun && !journal.isContinued)
@@ -154,6 +157,7 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
       if (this.#inputError !== undefined) throw this.#inputError
       return summary
     } finally {
+      committer.context.backups?.release()
       await this.#journal.close(summary !== undefined)
     }
   }
@@ -168,6 +172,7 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
       committer.log.close(true)
     } finally {
       committer.log.close(false)
+      committer.context.backups?.release()
       await this.#journal.close(false)
     }
     this.notices = [...this.notices, ...committer.context.notices.all()]
@@ -190,13 +195,26 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
     const creators = new Map<string, string>()
     for (const [key, { effects }] of journal.entries)
       for (const { path, kind } of effects) if (kind === 'created') creators.set(path, key)
-    const { cwd, overwrite = false, jobs } = this.#request
+    const { cwd, overwrite = false, jobs, write = [] } = this.#request
     const placed = await PlacedFiles.open(cwd)
     const isSequential = jobs === 1 && this.#mode !== 'isolated'
     const store = (notice: CommandNotice): void => journal.add([{ type: 'notice', notice }])
     const notices = new Notices(journal.notices, journal.job.isDetached === true ? store : undefined)
     const isInPlace = this.#mode === 'in-place'
-    return new Committer({ isInPlace, list, journal, placed, notices, overwrite, isSequential, writers, creators })
+    const writable = (): readonly string[] => writableDirectories(list, write)
+    const backups = this.#mode === 'transaction' ? new HiddenBackups(journal, list.root.path, writable) : undefined
+    return new Committer({
+      isInPlace,
+      list,
+      journal,
+      placed,
+      backups,
+      notices,
+      overwrite,
+      isSequential,
+      writers,
+      creators
+    })
   }
 
   /** Continues the list of the job's files. An earlier run may have been killed between a commit and its line there. */
@@ -278,7 +296,11 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
     if (resumption === undefined) return
     const tasks = this.#tasks('run')
     const settles = session.committer.dropDeferred(new Set(tasks.map(({ key }) => key)))
-    const undos = tasks.map(task => ({ key: task.key, operations: resumption.undo(task) }))
+    const { backups } = session.context
+    const undos = tasks.map(task => ({
+      key: task.key,
+      operations: resumption.undo(task, path => backups?.pathOf(path) ?? path)
+    }))
     const commits = undos.flatMap(({ operations }) =>
       operations.length === 0 ? [] : { keys: [], operations, effects: [] }
     )
@@ -288,6 +310,8 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
     this.#journal.commit([...all, { keys: [], operations: [], effects: [], settles }])
     for (const { key, operations } of undos) session.cleanups.set(key, operations.flatMap(backupRemovals))
     for (const task of tasks) this.#list.refresh(task)
+    for (const { effects } of this.#journal.entries.values())
+      for (const { backup } of effects) if (backup !== undefined && !this.#list.paths.has(backup)) backups?.hide(backup)
   }
 
   async #execute(client: JobClient, session: CommandSession<C>): Promise<void> {

@@ -9,6 +9,7 @@ import { enclosingDirectory, RootedDir } from '../../fs/rooted-dir.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { isHidden } from '../../model/paths.ts'
 import { replacementMode } from '../../fs/replace-file.ts'
+import type { HiddenBackups } from './hidden-backups.ts'
 import type { DeferredWrite, Effect, Journal } from './journal.ts'
 import { FROM_OTHERS, type Notices } from './notices.ts'
 import type { PlacedFiles } from './placed-files.ts'
@@ -44,6 +45,8 @@ export interface CommitContext {
   readonly list: TaskList
   readonly journal: Journal
   readonly placed: PlacedFiles
+  /** undefined if commands do not see the directory */
+  readonly backups: HiddenBackups | undefined
   readonly notices: Notices
   readonly overwrite: boolean
   readonly isInPlace: boolean
@@ -134,6 +137,7 @@ export class FileTransaction {
         this.#refuseIfLocked(path)
         const staged = this.#stagingPath(path)
         fs.symlinkSync(osPath(change.target), osPath(staged))
+        setAttributes(staged, { modifiedMs })
         return await this.#install(path, staged)
       }
       case 'directory': {
@@ -215,7 +219,10 @@ export class FileTransaction {
     if (current !== undefined && (rival === undefined || origin !== 'untrusted') && haveSameContent(path, staged)) {
       const { mode, mtimeMs } = fs.lstatSync(osPath(staged))
       fs.unlinkSync(osPath(staged))
-      this.#touch(path, origin === 'own' && current.isFile() ? { mode: mode & 0o7777, modifiedMs: mtimeMs } : {})
+      this.#touch(
+        path,
+        origin === 'own' ? { mode: current.isFile() ? mode & 0o7777 : undefined, modifiedMs: mtimeMs } : {}
+      )
       return
     }
     // The command may have meant to append to it.
@@ -244,7 +251,14 @@ export class FileTransaction {
       (backup === undefined && (list.paths.get(path)?.isTruncated === true || this.#wasOutput(path)))
     if (origin === 'own' && current?.isFile() === true) this.#inherit(path, current, staged)
     const isUntrusted = origin === 'untrusted' || undefined
-    this.operations.push({ op: 'install', path, from: staged, expected: stampOf(current), backup, isUntrusted })
+    this.operations.push({
+      op: 'install',
+      path,
+      from: staged,
+      expected: stampOf(current),
+      backup: this.#hidden(backup),
+      isUntrusted
+    })
     this.effects.push({ path, kind: isOutput ? 'created' : 'replaced', backup })
     this.claimed.add(path)
     this.results.push(path)
@@ -313,7 +327,7 @@ export class FileTransaction {
       for (const entry of [path, ...inside]) this.#refuseIfLocked(entry)
       const backup = await this.#backUpRemoved(path, inside)
       if (backup !== undefined) moved.add(path)
-      this.#last.set(path, removal(path, current, backup))
+      this.#last.set(path, removal(path, current, this.#hidden(backup)))
       this.effects.push({ path, kind: 'removed', backup })
       this.#removed.add(path)
       this.claimed.add(path)
@@ -371,12 +385,18 @@ export class FileTransaction {
   /** Returns the backup's name. A repository gets none in its metadata, where `main.old` would be a branch. */
   async #backup(path: string, notice?: 'unseen' | 'keptEdit' | 'keptRemoved'): Promise<string | undefined> {
     if (this.author.origin === 'own' && notice !== 'unseen' && isInRepositoryMetadata(path)) return undefined
-    const name = (): string => backupName(path, taken => this.claimed.has(taken) || this.#paths.has(taken))
+    const isTaken = (name: string): boolean =>
+      this.claimed.has(name) || this.#paths.has(name) || tryLstat(this.#hidden(name) ?? name) !== undefined
+    const name = (): string => backupName(path, isTaken)
     await this.#context.sync(name())
     const backup = name()
     this.claimed.add(backup)
     this.#notice(notice ?? (this.#context.overwrite ? 'keptForRetry' : 'backedUp'), path)
     return backup
+  }
+
+  #hidden(backup: string | undefined): string | undefined {
+    return backup && (this.#context.backups?.pathOf(backup) ?? backup)
   }
 
   /** Stages beside the target, to be on its file system and inherit the directory's group. */

@@ -1,4 +1,4 @@
-import type { LostTime, SHARING_MODES } from '../../model/command.ts'
+import type { LostTime, LOCALHOST_MODES, SHARING_MODES } from '../../model/command.ts'
 import type { NightshiftError } from '../../model/errors.ts'
 import type { VerificationOptions } from '../../model/map.ts'
 
@@ -90,6 +90,8 @@ export interface CommandRunOptions extends VerificationOptions {
   readonly slotToken?: string | undefined
   /** what other machines may read; default: NIGHTSHIFT_SHARE, or else all */
   readonly share?: (typeof SHARING_MODES)[number] | undefined
+  /** whose `localhost` commands on other machines mean; default: NIGHTSHIFT_LOCALHOST, or else the caller's */
+  readonly localhost?: (typeof LOCALHOST_MODES)[number] | undefined
   /** only the caller's machine, or only the others */
   readonly placement?: 'local' | 'remote' | undefined
   readonly cores?: number | undefined

@@ -46,7 +46,7 @@ export class ChangeSet {
     return this.changes.map(({ path }) => {
       const file = observed.get(resolve(this.#prefix, path))
       if (file === undefined) return null
-      const { baseSize: _size, hasFailedRename: _rename, ...access } = file
+      const { baseSize: _size, ...access } = file
       return access
     })
   }
@@ -80,7 +80,8 @@ export class ChangeSet {
     const path = this.#relative(absolute)
     const attributes = { path, mode: permissions(stats), mtimeMs: stats.mtimeMs }
     await yieldIfBusy()
-    if (stats.isSymbolicLink()) return this.#add({ kind: 'symlink', path, target: readTarget(file) })
+    if (stats.isSymbolicLink())
+      return this.#add({ kind: 'symlink', path, target: readTarget(file), mtimeMs: stats.mtimeMs })
     if (!stats.isDirectory() && !stats.isFile()) {
       this.notes.push(`${path} is a socket or FIFO and was not kept; use --in-place to create one`)
       return

@@ -12,10 +12,10 @@ $_ += 0 for values %constant;
 my ($MOUNT, $UMOUNT, $UNSHARE, $PRCTL, $LLISTXATTR, $LSETXATTR) =
   @constant{qw(mount umount2 unshare prctl llistxattr lsetxattr)};
 my ($SECCOMP_SET_MODE_FILTER, $SPEC_ALLOW, $NEW_LISTENER, $WAIT_KILLABLE_RECV) = (1, 4, 8, 32);
-my ($AF_UNIX, $SOCK_STREAM, $AT_FDCWD) = (1, 1, 0xffffff9c);
+my ($AF_UNIX, $SOCK_STREAM, $AT_FDCWD, $S_IFCHR) = (1, 1, 0xffffff9c, 0x2000);
 my ($WNOHANG, $ENOENT, $EINTR, $MNT_DETACH, $CLONE_NEWNS) = (1, 2, 4, 2, 0x20000);
 my ($PR_SET_CHILD_SUBREAPER, $PR_CAP_AMBIENT, $PR_CAP_AMBIENT_CLEAR_ALL) = (36, 47, 4);
-my ($child, $killed, $reaps, $root, $observer, @observed, %limits);
+my ($child, $killed, $reaps, $root, $observer, $has_report, @observed, %limits);
 # A persistent process inherits descriptor 3 for its requests, and answers through a pipe on 4.
 my $is_persistent = $ENV{PERSISTENT};
 $0 = 'nightshift-launcher';
@@ -110,7 +110,7 @@ sub set_env {
 # Splits this process in two: the parent becomes the observer, and the child goes on as the launcher. Returns false if
 # the kernel does not allow it.
 sub observe {
-  my ($source, $hex, $traces_reads, @directories) = @_;
+  my ($source, $hex, $watched, @directories) = @_;
   return 0 if syscall($constant{process_vm_readv}, $$ + 0, 0, 0, 0, 0, 0) < 0;
   # The kernels that lack openat2 cannot let an observed call go on either.
   my ($path, $how) = ('/', "\0" x $constant{own_how_bytes});
@@ -119,21 +119,26 @@ sub observe {
   syscall $constant{close}, $probe;
   my $filter = pack 'H*', $hex;
   my $program = pack 'S x6 P', length($filter) / 8, $filter;
-  my $fd = -1;
-  for my $flag ($WAIT_KILLABLE_RECV, 0) {
-    $fd = syscall $constant{seccomp}, $SECCOMP_SET_MODE_FILTER, $SPEC_ALLOW | $NEW_LISTENER | $flag, $program if $fd < 0;
-  }
+  my $flags = $SPEC_ALLOW | $NEW_LISTENER;
+  my $fd = syscall $constant{seccomp}, $SECCOMP_SET_MODE_FILTER, $flags | $WAIT_KILLABLE_RECV, $program;
+  my $is_killable = $fd >= 0;
+  $fd = syscall $constant{seccomp}, $SECCOMP_SET_MODE_FILTER, $flags, $program if !$is_killable;
   return 0 if $fd < 0;
   open(my $listener, '+<&=', $fd) or die "cannot open the seccomp listener: $!\n";
   socketpair($observer, my $launcher, $AF_UNIX, $SOCK_STREAM, 0) or die "socketpair: $!\n";
   my $pid = fork // die "fork: $!\n";
   @observed = @directories;
-  return 1 if !$pid;
+  if (!$pid) {
+    close $_ for $listener, $launcher;
+    # This tells the observer the number of the first call.
+    take_report(0);
+    return 1;
+  }
   close $observer;
   $0 = 'nightshift-observer';
   eval $source or die $@;
   !$root or chroot $root or die "cannot enter the view: $!\n";
-  Observer::run($listener, $launcher, $pid, \%constant, $traces_reads, @directories);
+  Observer::run($listener, $launcher, $pid, \%constant, $is_killable, $watched, @directories);
   waitpid $pid, 0;
   exit($? & 127 ? 128 + ($? & 127) : $? >> 8);
 }
@@ -144,26 +149,34 @@ sub canary { '.nightshift-canary' }
 # The observer's next message, as a reply.
 sub take_observed {
   my $header = take($observer, 5);
-  $header . take($observer, unpack 'x N', $header);
+  my $message = $header . take($observer, unpack 'x N', $header);
+  return $message if $message !~ /^a/;
+  $has_report = 1;
+  '';
 }
 
-# Returns the observer's report, and for a command that goes on also the messages before it.
+# Returns the observer's messages up to its report. The last report of a command is asked for by an observed call.
 sub take_report {
   my ($goes_on) = @_;
-  my $messages = '';
-  write_all($observer, pack 'Q', $goes_on);
-  while (1) {
-    my $message = take_observed();
-    return $messages . $message if $message =~ /^u/;
-    $messages .= $message if $goes_on;
+  if ($goes_on) {
+    write_all($observer, pack 'Q C', 0, 0);
+  } else {
+    1 while syscall($constant{bind}, -1, 0, 0) && $! == $EINTR;
   }
+  my ($messages, $message) = ('', '');
+  $messages .= $message = take_observed() until $message =~ /^u/;
+  $messages;
+}
+
+sub is_readable {
+  vec(my $ready = '', fileno $_[0], 1) = 1;
+  select($ready, undef, undef, 0) != 0;
 }
 
 # The kernel ignores the upper half of a descriptor, where the mark for the observer's filter goes.
-sub unlink_unobserved {
-  my ($path) = @_;
-  $observer ? syscall($constant{unlinkat}, $constant{own_open} << 32 | $AT_FDCWD, "$path", 0) == 0 : unlink $path;
-}
+sub own_cwd { $constant{own_open} << 32 | $AT_FDCWD }
+
+sub unlink_unobserved { $observer ? syscall($constant{unlinkat}, own_cwd(), "$_[0]", 0) == 0 : unlink $_[0] }
 
 sub remove {
   for my $path (@_) {
@@ -253,6 +266,7 @@ sub forward {
   for my $name (qw(o e)) {
     my $bytes = read_if_ready($pipes, $name, $ready);
     reply($name, $bytes) if length $bytes;
+    $has_report = 1 if length $bytes && $name eq 'e';
   }
   reply('f', $frames) if length $frames;
 }
@@ -326,7 +340,9 @@ sub run {
     reply('b', '') if $count == 0 && !$lingers++;
   }
   $child = 0;
-  my $report = $observer ? take_report(0) : '';
+  # A command without observed calls has no report, unless its only one was interrupted, which it would complain of.
+  my $report = $observer && ($has_report || $status || is_readable($observer)) ? take_report(0) : '';
+  $has_report = 0;
   write_all(\*STDOUT, $report . pack 'a N/a*', 'x', join ' ', $status, children_cpu_ms() - $cpu_before);
 }
 
@@ -342,7 +358,7 @@ my %requests = (
     write_all(\*STDOUT, take_report(1)) if $observer;
     reply('r', '');
   },
-  resume => sub { write_all($observer, pack 'Q', $_[0]) },
+  resume => sub { write_all($observer, pack 'Q C', @_) },
   limit => sub { $limits{ $_[0] } = pack 'q q', @_[1, 2] },
   env => sub {
     umask shift;
@@ -369,6 +385,7 @@ my %requests = (
     my ($name, $value) = ('user.nightshift', '1');
     syscall($LSETXATTR, $_[0], $name, $value, 1, 0) == 0 or die "the data directory has no extended attributes: $!\n";
   },
+  whiteout => sub { syscall($constant{mknodat}, $AT_FDCWD, $_[0], $S_IFCHR, 0) == 0 or die "mknod $_[0]: $!\n" },
   undo => sub { reply('r', undo(@_)) },
   chroot => sub { $root = $_[0] },
   held => sub { reply('r', join "\0", held()) },

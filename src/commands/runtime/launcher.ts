@@ -28,13 +28,13 @@ type Request =
   /** `reap`: a command ends only when all its descendants have */
   | readonly ['reap' | 'unshare' | 'pids']
   | readonly ['signal', 'STOP' | 'CONT' | 'INT' | 'TERM' | 'KILL']
-  /** lets a call go on that the observer holds */
-  | readonly ['resume', id: string]
+  /** lets a call go on that the observer holds; with 1 also later connections to the same address */
+  | readonly ['resume', id: string, isFinal: number]
   /** a resource limit for commands; -1 is unlimited */
   | readonly ['limit', resource: number, soft: number, hard: number]
   | readonly ['mount', type: string, target: string, flags: number, options: string]
   /** `chroot`: commands get this root. `setxattr` fails where the file system has no user attributes */
-  | readonly ['umount' | 'remove' | 'chroot' | 'setxattr', path: string]
+  | readonly ['umount' | 'remove' | 'chroot' | 'setxattr' | 'whiteout', path: string]
   | readonly [
       'place',
       kind: 'file' | 'symlink' | 'directory',
@@ -49,7 +49,7 @@ type Query =
   /** likewise, after the observer has reported on the running command */
   | readonly ['report']
   /** answered with 1 if commands will be observed */
-  | readonly ['observe', source: string, filter: string, tracesReads: number, ...directories: string[]]
+  | readonly ['observe', source: string, filter: string, watched: ObserverScope['watched'], ...directories: string[]]
   /** answered with the files that processes have open or mapped, separated by NUL */
   | readonly ['held']
   /** answered with a relative path and a name for each extended attribute, all separated by NUL */
@@ -155,7 +155,7 @@ export class Launcher {
     if (!CAN_MOUNT) return false
     const source = cachedProgramSource('static/observer.pl').toString()
     const filter = observerFilter(scope).toString('hex')
-    return (await this.ask(['observe', source, filter, Number(scope.tracesReads), ...directories])) === '1'
+    return (await this.ask(['observe', source, filter, scope.watched, ...directories])) === '1'
   }
 
   async close(): Promise<void> {

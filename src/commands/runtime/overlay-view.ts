@@ -58,10 +58,9 @@ export class OverlayView implements View {
     }
   }
 
-  async reset({ entries, ...inputs }: CommandInputs): Promise<void> {
+  async reset({ entries }: CommandInputs): Promise<void> {
     const { snapshot } = this.#layout
     const { mounts } = this.#overlays
-    const seesCommits = this.#layout.seesCommits || inputs.seesCommits === true
     const changed = await this.#inputs?.update([
       ...directoryEntries(mounts.map(({ target }) => target)),
       ...entries.filter(
@@ -71,16 +70,19 @@ export class OverlayView implements View {
     const restaged = new Set(changed?.map(path => mounts.findLast(({ target }) => isWithin(path, [target]))))
     // a bytecode cache may belong to inputs that are gone now
     for (const mount of restaged) if (mount?.role === 'recorded') mount.dirty = listNames(this.#overlays.upperOf(mount))
-    const isOld = (mount: OverlayMount): boolean =>
-      showsReal(mount) && Math.abs(Date.now() - (mount.mountedAt ?? 0)) > MAX_VIEW_AGE_MS
-    const isStale = (mount: OverlayMount): boolean =>
-      restaged.has(mount) || isOld(mount) || (seesCommits && mount.role === 'recorded')
-    for (const mount of this.#overlays.remount(this.launcher, isStale)) this.#bindSockets(mount)
+    const remounted = this.#overlays.remount(this.launcher, mount => restaged.has(mount))
+    for (const mount of remounted) this.#bindSockets(mount)
+    const isOld = ({ role, mountedAt = 0 }: OverlayMount): boolean =>
+      role === 'recorded' || Math.abs(Date.now() - mountedAt) > MAX_VIEW_AGE_MS
+    const cached = mounts.filter(mount => showsReal(mount) && !remounted.includes(mount) && isOld(mount))
+    this.#overlays.dropCachedNames(this.launcher, cached)
+    // file times have fractions of a millisecond
+    for (const mount of cached) mount.mountedAt = Date.now() + 1
   }
 
   async refresh(): Promise<void> {
     const recorded = this.#overlays.mounts.filter(({ role }) => role === 'recorded')
-    await this.#overlays.dropCachedNames(this.launcher, recorded)
+    this.#overlays.dropCachedNames(this.launcher, recorded)
   }
 
   written(): FoundFile[] {

@@ -1,10 +1,10 @@
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { isWithin } from '../../fs/entries.ts'
+import { isWithin, tryLstat } from '../../fs/entries.ts'
 import type { ChangeSet } from './change-set.ts'
 import { reportDiscarded } from './discarded.ts'
 import type { Launcher } from './launcher.ts'
-import { type FoundFile, listNames, listTree } from '../shared/tree.ts'
+import { type FoundFile, HIDDEN_BACKUPS, listNames, listTree } from '../shared/tree.ts'
 import { type DirectoryModes, type LowerLayer, readUpperLayer, type UpperLayerSummary } from './upper-layer.ts'
 import type { ViewLayout } from './view.ts'
 
@@ -12,11 +12,7 @@ export const MS_RDONLY = 1
 export const MS_BIND = 4096
 const MS_REMOUNT = 32
 
-/**
- * A new mount costs more than a quick command. So the files of one that has only added some are removed through the
- * overlay instead. That goes on for about as long as a commit takes, since an overlay may miss what is committed later.
- */
-const MAX_REUSE_MS = 250
+/** A new mount costs more than a quick command. So if one has only added files, they are removed through the overlay. */
 const MAX_UNDONE_PATHS = 64
 
 export interface OverlayMount {
@@ -26,6 +22,7 @@ export interface OverlayMount {
   readonly role: 'recorded' | 'temporary' | 'caches' | 'imported' | 'hidden'
   /** the names of its lower layers in that directory, top first */
   readonly lower: readonly string[]
+  /** or when a later command began with nothing cached */
   mountedAt?: number
   /** names to remove from the upper layer */
   dirty: readonly string[]
@@ -33,9 +30,11 @@ export interface OverlayMount {
   leftovers?: DirectoryModes | undefined
 }
 
-const isYoung = ({ mountedAt = 0 }: OverlayMount): boolean => Math.abs(Date.now() - mountedAt) < MAX_REUSE_MS
-const isClean = (mount: OverlayMount): boolean =>
-  mount.dirty.length === 0 || (mount.leftovers !== undefined && isYoung(mount))
+/** A leftover would hide that its directory has been removed or has a new mode. */
+function isClean({ dirty, leftovers, target }: OverlayMount): boolean {
+  const isAsBelow = ([path, mode]: [string, number]): boolean => tryLstat(`${target}/${path}`)?.mode === mode
+  return dirty.length === 0 || (leftovers !== undefined && [...leftovers].every(isAsBelow))
+}
 
 /**
  * The overlay mounts of one slot. Layers get short relative names: they need no escaping, and still resolve once the
@@ -77,10 +76,16 @@ export class Overlays {
     return affected
   }
 
-  /** A remount empties the directory cache of a file system that is in use. */
-  async dropCachedNames(launcher: Launcher, mounts: readonly OverlayMount[]): Promise<void> {
-    for (const { target } of mounts) launcher.send(['mount', 'overlay', this.#pathPrefix + target, MS_REMOUNT, ''])
-    await launcher.ask(['ping'])
+  /** Makes overlays show what has changed below them. This kind of remount only empties the directory cache. */
+  dropCachedNames(launcher: Launcher, mounts: readonly OverlayMount[]): void {
+    for (const { target, role } of mounts)
+      launcher.send([
+        'mount',
+        'overlay',
+        this.#pathPrefix + target,
+        MS_REMOUNT | (role === 'imported' ? MS_RDONLY : 0),
+        ''
+      ])
   }
 
   written(): FoundFile[] {
@@ -114,8 +119,8 @@ export class Overlays {
     mount: OverlayMount,
     { added, parents }: UpperLayerSummary
   ): Promise<DirectoryModes | undefined> {
-    const { seesCommits, isPersistent = false, snapshot, caller } = this.#layout
-    const isReusable = !seesCommits && !isPersistent && (snapshot ?? caller) === undefined && isYoung(mount)
+    const { isPersistent = false, snapshot, caller } = this.#layout
+    const isReusable = !isPersistent && (snapshot ?? caller) === undefined
     if (!isReusable || added === undefined || added.length > MAX_UNDONE_PATHS) return undefined
     const failedAt = await launcher.ask(['undo', mount.target, `${mount.id}/upper`, ...added.toReversed()])
     return failedAt === '' ? new Map([...(mount.leftovers ?? []), ...parents]) : undefined
@@ -138,7 +143,10 @@ export class Overlays {
     const { id, role, lower, dirty } = mount
     const target = this.#pathPrefix + mount.target
     // An overlay mounts on a file system without user attributes, and fails only when it first needs one.
-    if (mount.mountedAt === undefined && role === 'recorded') launcher.send(['setxattr', `${id}/work`])
+    if (mount.mountedAt === undefined && role === 'recorded') {
+      launcher.send(['setxattr', `${id}/work`])
+      launcher.send(['whiteout', `${id}/upper/${HIDDEN_BACKUPS}`])
+    }
     // file times have fractions of a millisecond
     mount.mountedAt = Date.now() + 1
     mount.dirty = []

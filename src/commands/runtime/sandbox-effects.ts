@@ -2,10 +2,11 @@
 import { statfsSync, statSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { isWithin, tryStat } from '../../fs/entries.ts'
-import type { CommandFailure, CommandJobSpec } from '../../model/command.ts'
+import { type CommandFailure, type CommandJobSpec, localhostOf } from '../../model/command.ts'
 import { lineage } from '../shared/tree.ts'
 import type { ObservedFile } from './observer/file-accesses.ts'
-import type { OpenView } from './slot-view.ts'
+import type { Observation } from './observer/observation.ts'
+import type { OpenView, SlotContext } from './slot-view.ts'
 import type { Exit } from './supervise.ts'
 import type { View, ViewLayout } from './view.ts'
 
@@ -67,8 +68,8 @@ function freeBytes(path: string): number {
 }
 
 /**
- * Without root an overlay can neither rename a lower directory nor copy up a file of another user or group. It takes
- * two of three signs to conclude that: the command has failed, has printed the error, or was observed to try it.
+ * Without root an overlay cannot copy up a file of another user or group, nor rename a directory without the observer.
+ * It takes two of three signs to conclude that: the command has failed, has printed the error, or has written such a file.
  */
 export function hasMetOverlayLimit(
   { exitCode }: Exit,
@@ -83,18 +84,28 @@ export function hasMetOverlayLimit(
     const stats = isWithin(dirname(path), recorded) ? tryStat(path) : undefined
     return stats !== undefined && (stats.uid !== process.getuid?.() || stats.gid !== process.getgid?.())
   }
-  return [...written].some(([path, file]) => file.hasFailedRename || (hasOwners && lineage(path).some(isForeign)))
+  return hasOwners && [...written.keys()].some(path => lineage(path).some(isForeign))
 }
 
 /** Remedies for errors that the sandbox may have caused. */
 export async function sandboxHints(
   { view, kind, isObserved }: OpenView,
-  { network }: ViewLayout,
-  { exitCode, wantedNetwork }: Exit & { readonly wantedNetwork: boolean },
+  { layout: { network }, spec }: SlotContext,
+  { wantedNetwork, wasInterrupted, usedOtherLocalhost }: Observation,
+  exitCode: number,
   errors: string
 ): Promise<string[]> {
-  if (kind !== 'overlay' && kind !== 'copy') return []
   const hints: string[] = []
+  if (wasInterrupted)
+    hints.push(
+      'a signal interrupted a call that map was observing, which fails with "Interrupted system call" in a program ' +
+        'that does not repeat it; NIGHTSHIFT_OBSERVE=off prevents that'
+    )
+  if (usedOtherLocalhost && localhostOf(spec.env) === 'caller')
+    hints.push(
+      "commands that had already connected to something stayed on another machine, and used that one's localhost"
+    )
+  if (kind !== 'overlay' && kind !== 'copy') return hints
   if (/Read-only file system/i.test(errors))
     hints.push(
       'commands can write only in the current directory and those they name: add --write DIR, or use --in-place'

@@ -8,6 +8,7 @@ import { limitChanges } from '../shared/resource-limits.ts'
 import { CallerView } from './caller/caller-view.ts'
 import { CopyView } from './copy-view.ts'
 import { Launcher } from './launcher.ts'
+import type { ObserverScope } from './observer/filter.ts'
 import { OverlayView } from './overlay-view.ts'
 import { removeEntry } from '../shared/tree.ts'
 import type { CommandInputs, ViewLayout, View } from './view.ts'
@@ -22,8 +23,10 @@ export interface SlotContext {
   readonly dir: string
   /** the best view that has not failed */
   viewKind: ViewKind
-  /** see `ObserverScope`; once it is set, it stays so */
+  /** commands have conflicted or connected, so it matters which files they read */
   tracesReads?: boolean
+  /** a command has failed after a signal interrupted an observed call, so file calls are no longer observed */
+  hasSignals?: boolean
   /** replaces that of the spec, and may change while commands run */
   timeoutMs?: number
   readonly notify: (message: string) => void
@@ -36,7 +39,7 @@ export interface OpenView {
   readonly kind: ViewKind
   readonly dir: string
   readonly imported: readonly string[]
-  readonly tracesReads: boolean
+  readonly watched: ObserverScope['watched']
   isObserved: boolean
 }
 
@@ -60,7 +63,7 @@ export class SlotView {
   }
 
   /** A clean view with these inputs. */
-  async prepare(inputs: CommandInputs): Promise<OpenView> {
+  async prepare(inputs: CommandInputs, watchesFiles = true): Promise<OpenView> {
     const { layout, viewKind: kind, spec, env } = this.#context
     const outside = inputs.entries.filter(entry => entry.kind !== 'directory' && !isWithin(entry.path, layout.recorded))
     const imported = outermost(outside.map(({ path }) => dirname(path)).filter(path => path !== '/'))
@@ -68,11 +71,8 @@ export class SlotView {
     const open = this.#open
     // A command with the network cannot be run again to find out more, and in a copy the kernel's cache tells nothing.
     const tracesReads = this.#context.tracesReads === true || spec.network === true || kind !== 'overlay'
-    if (
-      open?.kind === kind &&
-      open.tracesReads === tracesReads &&
-      imported.every(path => isWithin(path, open.imported))
-    ) {
+    const watched = !watchesFiles || this.#context.hasSignals === true ? 'none' : tracesReads ? 'all' : 'writes'
+    if (open?.kind === kind && open.watched === watched && imported.every(path => isWithin(path, open.imported))) {
       await open.view.reset(inputs)
       return open
     }
@@ -81,7 +81,7 @@ export class SlotView {
       const dir = mkdtempSync(join(this.#context.dir, 'slot-'))
       const writableMounts = new Map([...(layout.writableMounts ?? []), ...(this.#writableMounts ?? [])])
       const view = createView(kind, { ...layout, imported, isPersistent, writableMounts }, dir)
-      const opened: OpenView = (this.#open = { view, kind, dir, imported, tracesReads, isObserved: false })
+      const opened: OpenView = (this.#open = { view, kind, dir, imported, watched, isObserved: false })
       opened.isObserved = await this.#observe(opened)
       for (const { resource, soft, hard } of limitChanges(spec.resourceLimits))
         view.launcher.send(['limit', resource, soft, hard])
@@ -97,21 +97,23 @@ export class SlotView {
     } catch (error) {
       if (kind !== 'overlay') throw error
       this.fallBack(errorMessage(error))
-      return await this.prepare(inputs)
+      if (layout.caller !== undefined) throw error
+      return await this.prepare(inputs, watchesFiles)
     }
   }
 
-  async #observe({ view, kind, tracesReads }: OpenView): Promise<boolean> {
+  async #observe({ view, kind, watched }: OpenView): Promise<boolean> {
     const { spec, layout } = this.#context
     if (kind === 'in-place' || spec.persistent !== undefined || spec.env['NIGHTSHIFT_OBSERVE'] === 'off') return false
     const isSandboxed = kind !== 'unsandboxed-copy'
     const directories = isSandboxed ? layout.recorded : [view.pathPrefix]
-    return await view.launcher.observe(directories, { hasNetwork: layout.network || !isSandboxed, tracesReads })
+    return await view.launcher.observe(directories, { hasNetwork: layout.network || !isSandboxed, watched })
   }
 
   fallBack(why: string): void {
-    this.#context.layout.caller?.giveUp(why)
-    if (this.#context.viewKind !== 'overlay') return
+    const { layout, viewKind } = this.#context
+    if (layout.caller !== undefined) return layout.caller.giveUp(why)
+    if (viewKind !== 'overlay') return
     this.#context.viewKind = 'copy'
     this.#context.notify(
       `commands run in a copy of the directory, which is slower than an overlay or --in-place: ${why}`

@@ -5,7 +5,7 @@ import type { LogStream, RunGate, Variables } from '../../model/task.ts'
 import { abortable } from '../../util/deadline.ts'
 import { isLogFile } from '../shared/log-files.ts'
 import { CallerView } from './caller/caller-view.ts'
-import { CallerVerdicts, NEEDS_COPY, withIllegalInstructionTrap } from './caller/verdict.ts'
+import { CallerVerdicts, type Move, NEEDS_COPY, withIllegalInstructionTrap } from './caller/verdict.ts'
 import { ChangeSet } from './change-set.ts'
 import type { Checkpointer } from './checkpoints/checkpointer.ts'
 import { type CapturedOutput, type CheckpointedFiles, placeFiles, stateSelector } from './checkpoints/state.ts'
@@ -57,12 +57,19 @@ export class Slot {
   readonly #context: SlotContext
   readonly #view: SlotView
   readonly #verdicts: CallerVerdicts | undefined
-  #wasRestarted = false
+  /** the current command's runs that were given up */
+  #restarts: Observation[] = []
+  #observation: Observation | undefined
 
   constructor(context: SlotContext) {
     this.#context = context
     this.#view = new SlotView(context)
     this.#verdicts = context.layout.caller && new CallerVerdicts(context.layout.caller)
+  }
+
+  /** See `Observation`. */
+  get isPinned(): boolean {
+    return this.#observation?.isPinned === true
   }
 
   /**
@@ -71,10 +78,14 @@ export class Slot {
    */
   async run(attempt: CommandAttempt): Promise<AttemptOutcome | 'rerun'> {
     try {
-      const outcome = await this.#run(await this.#view.prepare(attempt.inputs), attempt)
+      this.#observation = undefined
+      const watchesFiles = !this.#restarts.some(({ wasInterrupted }) => wasInterrupted)
+      const outcome = await this.#run(await this.#view.prepare(attempt.inputs, watchesFiles), attempt)
+      this.#restarts = outcome === 'rerun' ? this.#restarts.concat(this.#observation ?? []) : []
       if (outcome === 'rerun' || outcome.failure !== undefined) await this.close()
       return outcome
     } catch (error) {
+      this.#restarts = []
       await this.close()
       throw error
     }
@@ -89,7 +100,8 @@ export class Slot {
     const { spec } = this.#context
     const { argv, signal, memory, pool, checkpoints } = attempt
     if (attempt.stdin !== undefined) await writeFile(join(dir, 'stdin'), attempt.stdin())
-    const observation = new Observation(open, this.#context.layout, attempt.permits, !this.#wasRestarted)
+    const hasHeldLock = this.#restarts.some(({ needsNewView, wasInterrupted }) => needsNewView && !wasInterrupted)
+    const observation = (this.#observation = new Observation(open, this.#context.layout, attempt.permits, !hasHeldLock))
     if (!open.isObserved && spec.network === true) await abortable(observation.connect('outside'), signal)
     const { output, print } = captureOutput(attempt)
     const command = {
@@ -122,9 +134,12 @@ export class Slot {
       ? start(attempt.gate)
       : this.#runWithRestarts(open, checkpoints, { gate: attempt.gate, output, observation, start }))
     observation.hasEnded = true
-    this.#context.tracesReads ||= observation.hasActedOutside
-    this.#wasRestarted = observation.needsNewView
-    return observation.needsNewView ? 'rerun' : await this.#conclude(open, attempt, { ended, output, observation })
+    this.#context.tracesReads ||= observation.isPinned
+    const hasFailed = ended.exitCode !== 0 && ended.failure === undefined && !observation.needsNewView
+    const mayHaveFailedOfIt = hasFailed && observation.wasInterrupted
+    this.#context.hasSignals ||= mayHaveFailedOfIt
+    if (observation.needsNewView || (mayHaveFailedOfIt && !observation.isPinned)) return 'rerun'
+    return await this.#conclude(open, attempt, { ended, output, observation })
   }
 
   /** Decides whether a run counts, and collects its changes. */
@@ -133,57 +148,50 @@ export class Slot {
     attempt: CommandAttempt,
     { ended, output, observation }: { ended: Exit; output: CapturedOutput; observation: Observation }
   ): Promise<AttemptOutcome | 'rerun'> {
-    const { view, kind, isObserved } = open
-    const { spec } = this.#context
-    const { argv, content, checkpoints } = attempt
+    const { view, isObserved, watched } = open
+    const { spec, layout } = this.#context
+    const { argv, content, checkpoints, inputs } = attempt
     const errors = output.stderr.tail + (ended.exitCode === 0 ? '' : output.stdout.tail)
     const failure = ended.failure ?? stagingFailure(open, spec, ended, errors)
-    const exit = failure === undefined ? ended : { ...ended, failure, exitCode: ended.exitCode || 1 }
-    if (kind === 'overlay' && hasMetOverlayLimit(exit, errors, observation.files, this.#context.layout)) {
-      // better than a snapshot for all of this machine's commands
-      if (view instanceof CallerView && attempt.inputs.hasCaller === true) {
-        content.discard()
-        return voidOutcome(exit, NEEDS_COPY)
-      }
-      this.#view.fallBack('a command renames a directory, or changes files of another user or group')
-      return 'rerun'
-    }
+    const exit = failedWith(ended, failure)
+    const needsCopy = open.kind === 'overlay' && hasMetOverlayLimit(exit, errors, observation.files, layout)
     const obstacle = (): CallerView['obstacle'] => (view instanceof CallerView ? view.obstacle : undefined)
-    const isComplete = exit.failure === undefined && obstacle() === undefined
-    if (exit.exitCode !== 0 && isComplete && checkpoints?.checkpointer.blamesCheckpoint(exit.exitCode) === true)
-      return 'rerun'
-    const changeSet = new ChangeSet(spec.cwd, argv, content, isObserved ? observation.files : undefined)
+    const isComplete = failure === undefined && obstacle() === undefined
+    const hasFailed = exit.exitCode !== 0 && isComplete
+    if (hasFailed && !needsCopy && checkpoints?.checkpointer.blamesCheckpoint(exit.exitCode) === true) return 'rerun'
+    const accesses = isObserved && watched !== 'none' ? observation.files : undefined
+    const changeSet = new ChangeSet(spec.cwd, argv, content, accesses)
     if (isComplete) await view.collect(changeSet)
     const missesFile = MISSING_FILE.test(errors)
+    const { isPinned } = observation
     // A caller without a worker may well lack the programs, and `missing | wc -l` succeeds.
-    const mayLackProgram = missesFile && attempt.inputs.hasCaller !== true && !observation.hasActedOutside
-    const complaint = isComplete && (exit.exitCode !== 0 || mayLackProgram) ? errors : undefined
-    const { hasCaller } = attempt.inputs
-    const verdict = this.#verdicts?.judge({
-      obstacle: obstacle(),
-      exitCode: exit.exitCode,
-      errors: complaint,
-      hasCaller
-    })
-    if (verdict !== undefined) {
+    const mayLackProgram = missesFile && inputs.hasCaller !== true && !(isObserved ? isPinned : spec.network === true)
+    const complaint = hasFailed || (isComplete && mayLackProgram) ? errors : undefined
+    const judged = { obstacle: obstacle(), exitCode: exit.exitCode, errors: complaint, hasCaller: inputs.hasCaller }
+    const move = needsCopy ? this.#leaveOverlay(inputs) : this.#verdicts?.judge(judged)
+    // To change a file that is out of date is a conflict, which no other machine or view would have avoided.
+    const isConflict =
+      judged.obstacle?.kind === 'changed' && (isComplete || observation.files.has(judged.obstacle.path))
+    if (move !== undefined && (!isPinned || (isConflict && move.next === 'rerun'))) {
       content.discard()
-      return verdict === 'rerun' ? verdict : voidOutcome(exit, verdict)
+      attempt.signal.throwIfAborted()
+      return move.next === 'rerun' ? 'rerun' : voidOutcome(exit, move.cause)
     }
     const { changes } = changeSet
     const lost = exit.failure === undefined ? undefined : await keepLogs(view.written(), attempt.env, changeSet)
     const discarded = lost === undefined ? changeSet.discarded : firstFiles(lost, spec.cwd)
-    const { wantedNetwork } = observation
-    const hints = await sandboxHints(open, this.#context.layout, { ...exit, wantedNetwork }, errors)
+    const hints = await sandboxHints(open, this.#context, observation, exit.exitCode, errors)
     const notes = [...exit.notes, ...changeSet.notes, ...hints]
     const uncarried = changeSet.uncarried.length === 0 ? undefined : changeSet.uncarried.slice(0, MAX_LISTED_FILES)
     const { stdout, stderr } = output
     const observed = {
       fileAccesses: changeSet.accesses,
+      hasConnected: isPinned || undefined,
       missesFile: (missesFile && 'blob' in stderr.content) || undefined
     }
     return {
       changes,
-      ...exit,
+      ...failedWith(exit, move?.cause),
       ...observed,
       stdout: stdout.content,
       stderr: stderr.content,
@@ -191,6 +199,13 @@ export class Slot {
       discarded,
       uncarried
     }
+  }
+
+  #leaveOverlay({ hasCaller }: CommandInputs): Move {
+    // better than a snapshot for all of this machine's commands
+    if (this.#verdicts !== undefined && hasCaller === true) return { cause: NEEDS_COPY, next: 'report' }
+    this.#view.fallBack('a command renames a directory, or changes files of another user or group')
+    return { cause: NEEDS_COPY, next: 'rerun' }
   }
 
   /** A command that asks for a restart gets it in the same view, and its output continues. */
@@ -225,6 +240,10 @@ export class Slot {
       if (exit !== 'restart') return exit
     }
   }
+}
+
+function failedWith(exit: Exit, failure: CommandFailure | undefined): Exit {
+  return failure === undefined ? exit : { ...exit, failure, exitCode: exit.exitCode || 1 }
 }
 
 /** Records the logs among the files of a killed command, and returns the others. */

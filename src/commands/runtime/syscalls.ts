@@ -15,6 +15,7 @@ const NUMBERS = {
   lsetxattr: [189, 6],
   mkdir: [83],
   mkdirat: [258, 34],
+  mknodat: [259, 33],
   mount: [165, 40],
   open: [2],
   openat: [257, 56],
@@ -34,7 +35,8 @@ const NUMBERS = {
   umount2: [166, 39],
   unlink: [87],
   unlinkat: [263, 35],
-  unshare: [272, 97]
+  unshare: [272, 97],
+  utimensat: [280, 88]
 } satisfies Record<string, number[]>
 
 export type SyscallName = keyof typeof NUMBERS

@@ -13,8 +13,8 @@ export interface CallerAccess {
   /** commands run as the caller's user, so that its entry in /etc/passwd fits */
   readonly uid: number
   readonly gid: number
-  /** Ends the job on this machine, which then joins it again with a snapshot. Throws. */
-  readonly giveUp: (why: string) => never
+  /** Aborts the commands that have not connected. After the others, this machine joins again with a snapshot. */
+  readonly giveUp: (why: string) => void
 }
 
 /** The directories of a job on one machine, as real paths. Everything else is read-only. */

@@ -49,10 +49,10 @@ export class CommandTable {
   isOneAtATime = false
   isClosed = false
   isDraining = false
-  readonly #spec: CommandJobSpec
+  readonly spec: CommandJobSpec
 
   constructor(spec: CommandJobSpec) {
-    this.#spec = spec
+    this.spec = spec
     this.outsideRuns = new OutsideRuns(spec)
     this.lifetimes = new LifetimeFilter(spec.checkpoint !== undefined)
   }
@@ -85,7 +85,7 @@ export class CommandTable {
     const counts = { attempts: task.attempts, outsideRuns: this.outsideRuns.of(seq) || undefined }
     if (result !== undefined) this.effects.push({ kind: 'deliver', result: { ...result, ...counts } })
     if (result === undefined || !this.unacknowledged.has(seq)) this.locks.releaseAll(seq)
-    if (this.#spec.checkpoint !== undefined) this.effects.push({ kind: 'done', command: task.command })
+    if (this.spec.checkpoint !== undefined) this.effects.push({ kind: 'done', command: task.command })
     for (const machine of task.holders) {
       if (machine.awaySince === undefined) this.send(machine, { type: 'cancel', seq, isInterrupt })
       else this.unassign(machine, seq)
@@ -129,9 +129,9 @@ export class CommandTable {
     this.send(machine, { type: 'cancel', seq })
   }
 
-  /** Call when a command moves to the caller's machine. If that repeats its effects, the next ones start there. */
+  /** Call when a command needs the caller's machine. If it has had effects by then, the next ones start there. */
   spareFromMoves(machine: JobMachine, { command }: CommandTask): void {
-    if (this.outsideRuns.of(command.seq) > 0 && this.active.some(({ isLocal }) => isLocal))
+    if (!machine.isLocal && this.outsideRuns.of(command.seq) > 0 && this.active.some(({ isLocal }) => isLocal))
       machine.dropped ??= 'a command had connected to something there before it turned out to need this machine'
   }
 

@@ -11,6 +11,8 @@ const LOCAL_RANK = 2
 /** What an attempt's result means for its command. */
 export type CommandVerdict =
   | { readonly kind: 'accept' }
+  /** it needs another machine or view, but has connected to something, which a new run would repeat */
+  | { readonly kind: 'stop' }
   /** the failure of the highest rank is reported in the end */
   | { readonly kind: 'retry' | 'fail'; readonly rank: number }
 
@@ -26,11 +28,13 @@ interface Attempt {
 export function judge(spec: CommandJobSpec, machines: readonly JobMachine[], attempt: Attempt): CommandVerdict {
   if (spec.persistent !== undefined) return judgeReply(spec, attempt)
   const { machine, task, result } = attempt
+  const isExcused = isMachineAtFault(spec, machines, attempt)
+  const needsMove = result.failure === undefined ? isExcused : result.failure.code === 'NEEDS_CALLER'
+  if (needsMove && result.hasConnected === true) return { kind: 'stop' }
   if (result.failure?.code === 'NEEDS_CALLER') {
     task.needsCaller = true
     return { kind: spec.placement === 'remote' ? 'fail' : 'retry', rank: 0 }
   }
-  const isExcused = isMachineAtFault(spec, machines, attempt)
   // A remote success that missed a file does not overrule a failure on the caller's machine.
   const isOverruled = !machine.isLocal && missedSomething(result) && task.bestFailure?.rank === LOCAL_RANK
   if (result.exitCode === 0 && !isExcused && !isOverruled) {

@@ -1,6 +1,7 @@
 // A command waits before its first connection and before each exclusive lock, until the scheduler permits it. So the
 // scheduler knows which commands have acted outside, even on a machine that it can no longer reach. All others can be
 // copied, moved or restarted without repeating an effect.
+import { localhostOf } from '../../model/command.ts'
 import type { WorkerJobMessage } from '../../protocol/commands.ts'
 import type { CommandTable } from './job-state.ts'
 import type { CommandTask, JobMachine } from './task.ts'
@@ -15,8 +16,8 @@ export function decideIntent(job: CommandTable, machine: JobMachine, { seq, id, 
     if (!job.locks.acquire(intent.path, { seq, id, machine })) job.cancelRun(machine, seq)
     return
   }
-  if (intent.kind === 'loopback' && !machine.isLocal && movesToCaller(job, machine, task)) return
   if (!job.outsideRuns.has(seq, run)) {
+    if (intent.kind === 'loopback' && !machine.isLocal && movesToCaller(job, machine, task)) return
     // It began beside other commands, so it would conflict too.
     if (job.isOneAtATime && !task.startedAlone && !job.isDraining) return job.cancelRun(machine, seq)
     if (task.actingOn !== undefined && task.actingOn !== machine && task.actingOn.awaySince === undefined)
@@ -29,6 +30,7 @@ export function decideIntent(job: CommandTable, machine: JobMachine, { seq, id, 
 
 /** `localhost` is the caller's machine, unless the command cannot run there or has already failed there. */
 function movesToCaller(job: CommandTable, machine: JobMachine, task: CommandTask): boolean {
+  if (localhostOf(job.spec.env) === 'worker') return false
   const caller = job.machines.find(
     ({ isLocal, state, dropped }) => isLocal && state === 'ready' && dropped === undefined
   )
@@ -37,9 +39,9 @@ function movesToCaller(job: CommandTable, machine: JobMachine, task: CommandTask
     job.effects.push({ kind: 'notice', message })
     return false
   }
-  job.effects.push({ kind: 'notice', message: 'commands that connect to localhost run on this machine' })
+  const message = 'commands that connect to localhost run on this machine; with --localhost worker, each uses its own'
+  job.effects.push({ kind: 'notice', message })
   task.usesLoopback = true
-  job.spareFromMoves(machine, task)
   job.cancelRun(machine, task.command.seq)
   return true
 }

@@ -13,6 +13,17 @@ export const NOT_REPEATED: CommandFailure = {
   remedy: 'check what it has done there, then use --resume-failed'
 }
 
+/** The result of a run that needed another machine or view after it had connected to something. */
+export function notMoved(result: CommandResult): CommandResult {
+  const { message = 'it missed a file or program', advice = 'stop the worker there' } = result.failure ?? {}
+  const failure: CommandFailure = {
+    code: 'NOT_REPEATED',
+    message: `${message}; it had connected to something, so it was not started again`,
+    remedy: `check what it has done there, ${advice}, and run it again with --resume-failed`
+  }
+  return { ...result, exitCode: result.exitCode || 1, failure }
+}
+
 /** Empty for a blob. */
 export function inlineText(content: ContentRef): string {
   return 'data' in content ? Buffer.from(content.data, 'base64').toString() : ''

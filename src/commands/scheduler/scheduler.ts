@@ -14,7 +14,7 @@ import { judge } from './outcomes.ts'
 import { decideIntent } from './permits.ts'
 import { isEligibleFor, queueDepth, slotQuotas } from './placement.ts'
 import { RelativeTimeout } from './relative-timeout.ts'
-import { hasVisibleChanges } from './results.ts'
+import { hasVisibleChanges, notMoved } from './results.ts'
 import { resizeSlots, unusedSlots } from './slots.ts'
 import { CommandTask, type JobMachine, runFrom } from './task.ts'
 
@@ -255,9 +255,10 @@ export class CommandScheduler {
     machine.meanMs = busyMs * SMOOTHING + (machine.meanMs ?? busyMs) * (1 - SMOOTHING)
     const outsideRuns = this.#job.outsideRuns.of(result.seq)
     const verdict = judge(this.#spec, this.machines, { machine, task, result, outsideRuns })
-    if (result.failure?.code === 'NEEDS_CALLER') this.#job.spareFromMoves(machine, task)
+    if (verdict.kind === 'stop' || result.failure?.code === 'NEEDS_CALLER') this.#job.spareFromMoves(machine, task)
     if (verdict.kind === 'accept' && !isTrial(task.command)) this.#timeout?.recordSuccess(result.wallMs)
-    const reported = verdict.kind === 'accept' ? result : this.#job.keepBestFailure(task, result, verdict.rank)
+    const final = verdict.kind === 'stop' ? notMoved(result) : result
+    const reported = 'rank' in verdict ? this.#job.keepBestFailure(task, result, verdict.rank) : final
     if (verdict.kind === 'retry') {
       task.failedAttempt = result.attempts
       this.#job.forget(machine, result.seq)

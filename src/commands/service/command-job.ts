@@ -4,6 +4,7 @@ import { CommandScheduler } from '../scheduler/scheduler.ts'
 import { machineSummaries, notPlacedError, runningOn, slotStatus } from '../scheduler/status.ts'
 import type { JobMachine } from '../scheduler/task.ts'
 import { type JobDemand, type PoolOutlook } from '../../coordinator/pools/demand.ts'
+import { listenersOn } from '../shared/listeners.ts'
 import { removeEntry } from '../shared/tree.ts'
 import {
   type CommandEvent,
@@ -19,6 +20,7 @@ import {
   type ChannelToWorker,
   type CoordinatorJobMessage,
   forJob,
+  type Intent,
   type JobOrigin,
   type SchedulingMessage,
   type WorkerJobMessage
@@ -314,6 +316,8 @@ export class RunningCommandJob {
       case 'output':
         return this.events.push(message)
       default:
+        if (message.type === 'intent' && reachesNobody(message.intent))
+          return member.to.send({ type: 'permit', seq: message.seq, id: message.id })
         this.#scheduler.handle(machine, message, Date.now())
     }
     this.#planSoon()
@@ -458,4 +462,9 @@ export class RunningCommandJob {
     this.#directory.seal()
     this.#links.closeJob(this.#recorder.record.id)
   }
+}
+
+/** Whether a connection to `localhost` finds a server on neither machine. Only Linux tells. */
+function reachesNobody(intent: Intent): boolean {
+  return 'unusedPort' in intent && process.platform === 'linux' && listenersOn(intent.unusedPort).length === 0
 }

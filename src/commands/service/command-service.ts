@@ -18,6 +18,7 @@ import { jobEnded } from '../../model/states.ts'
 import { newJobId } from '../../model/task.ts'
 import { shortPeer } from '../../model/labels.ts'
 import type { ChannelToWorker } from '../../protocol/commands.ts'
+import { isOfEndedProcess, releaseBackups } from '../shared/backups.ts'
 import { removeEntry } from '../shared/tree.ts'
 import { commandScratch } from '../../util/paths.ts'
 import { RunningCommandJob } from './command-job.ts'
@@ -267,7 +268,10 @@ export class CommandService {
       const { job, readerTimeoutMs } = live
       live.patienceMs = job.events.hasReader ? readerTimeoutMs : live.patienceMs - elapsedMs
       live.unusedMs = job.events.hasReader ? 0 : live.unusedMs + elapsedMs
-      if (live.patienceMs < 0 && !job.hasEnded) job.cancel(job.spec.persistent && EXPIRED)
+      if (live.patienceMs < 0 && !job.hasEnded) {
+        job.cancel(job.spec.persistent && EXPIRED)
+        releaseBackups([job.spec.cwd, ...(job.spec.writable ?? [])], isOfEndedProcess)
+      }
       job.syncWorkers()
       job.reportStatus()
       const resultsMs = job.isReleased ? RETENTION_MS : Math.max(RETENTION_MS, readerTimeoutMs)

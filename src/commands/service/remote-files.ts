@@ -249,7 +249,7 @@ export class RemoteFiles {
   #checkRemote({ machine, hasView }: JobMember, result: CommandResult): CommandResult {
     if (this.#spec.inPlace === true) return result
     const isWanted = (machine.assigned.get(result.seq)?.state ?? 'done') !== 'done'
-    if (result.failure?.code === 'NEEDS_CALLER') this.#announceMove(result.failure)
+    if (result.failure?.code === 'NEEDS_CALLER' && result.hasConnected !== true) this.#announceMove(result.failure)
     if (!hasView)
       return { ...(this.persistent?.settle(result, isWanted) ?? withRemoteHint(result)), usedSnapshot: true }
     return { ...(this.persistent?.settle(result, isWanted, this.#view) ?? result), usedView: true }

@@ -27,8 +27,13 @@ export const MACHINE_DIRECTORIES = [
   '/snap'
 ]
 
+/** See backups.ts. No view, snapshot or change set has an entry of this name. */
+export const HIDDEN_BACKUPS = '.nightshift-old'
+
+const allNames = (directory: string): string[] => readdirSync(osPath(directory), 'buffer').map(decodeOsString)
+
 export function listNames(directory: string): string[] {
-  return readdirSync(osPath(directory), 'buffer').map(decodeOsString)
+  return allNames(directory).filter(name => name !== HIDDEN_BACKUPS)
 }
 
 /** Empty for a directory that cannot be read. */
@@ -81,7 +86,7 @@ export function removeEntry(path: string): void {
   if (stats === undefined) return
   if (!stats.isDirectory()) return unlinkSync(osPath(path))
   makeAccessible(path, stats)
-  for (const name of listNames(path)) removeEntry(join(path, name))
+  for (const name of allNames(path)) removeEntry(join(path, name))
   rmdirSync(osPath(path))
 }
 

@@ -40,6 +40,7 @@ export class CommandQueue {
   #waiting: QueuedCommand[] = []
   /** identifies the last `progress` message */
   #reported = ''
+  #isDraining = false
 
   constructor(job: JobServices, downloads: Downloads, held: HeldResults | undefined) {
     this.#job = job
@@ -142,6 +143,14 @@ export class CommandQueue {
     await Promise.all([...this.#lanes.values()].map(async ({ working }) => await working))
   }
 
+  /** Starts no more commands, and gives back those that can start again elsewhere. Resolves when the rest have ended. */
+  async drain(): Promise<void> {
+    this.#isDraining = true
+    for (const { slot, task, abort } of this.#lanes.values())
+      if (task?.isFinished === false && !(slot instanceof Slot && slot.isPinned)) abort.abort()
+    await Promise.all([...this.#lanes.values()].map(async ({ working }) => await working))
+  }
+
   async close(): Promise<void> {
     clearInterval(this.#progressTimer)
     for (const lane of this.#lanes.values()) lane.isRevoked = true
@@ -192,7 +201,7 @@ export class CommandQueue {
 
   #wakeLanes(): void {
     for (const lane of this.#lanes.values()) {
-      if (lane.working !== undefined || (!lane.isRevoked && this.#waiting.length === 0)) continue
+      if (lane.working !== undefined || (!lane.isRevoked && (this.#waiting.length === 0 || this.#isDraining))) continue
       lane.task = lane.isRevoked ? undefined : this.#waiting.shift()
       lane.working = (lane.task === undefined ? this.#release(lane) : this.#process(lane, lane.task))
         .catch((err: unknown) => this.#job.host.log.warn({ err }, 'the files of a command could not be removed'))

@@ -23,7 +23,9 @@ export class RunPermits implements Permits {
   }
 
   get hasActedOutside(): boolean {
-    return [...this.#requests.values()].some(({ intent, isGranted }) => isGranted && intent.kind !== 'lock')
+    return [...this.#requests.values()].some(
+      ({ intent, isGranted }) => isGranted && intent.kind !== 'lock' && !('unusedPort' in intent)
+    )
   }
 
   async ask(intent: Intent): Promise<boolean> {

@@ -181,17 +181,18 @@ export class WorkerJob {
     const { root } = this.#rootLease
     this.#callerLink.knowsPrefetch = offer.knowsPrefetch === true
     root.use(this.#callerLink)
-    const giveUp = (why: string): never => this.#giveUpView(why)
+    const giveUp = (why: string): void => void this.#giveUpView(why)
     await this.#prepare({ view: { offer, caller: { root, uid: offer.uid, gid: offer.gid, giveUp } } })
   }
 
   /** The coordinator closes this job, and opens it again without the view. */
-  #giveUpView(why: string): never {
+  async #giveUpView(why: string): Promise<void> {
+    await this.queue?.drain()
+    if (!this.isReady) return
     this.#to.send({ type: 'remote', whyNoView: why })
     this.#ready = undefined
     this.detach()
-    void this.queue?.close()
-    throw new Error(why)
+    await this.queue?.close()
   }
 
   #sendReady(): void {

@@ -199,6 +199,22 @@ describe('a file that several commands change', () => {
     expect([count(), sh('sort log*')]).toEqual([4, '1\n2\n3\n4\n'])
   })
 
+  it('joins no unobserved overwrites of an empty file', async () => {
+    const { visit } = await rendezvous()
+    const files = { 'go.sh': `${visit}; echo $1 >out; sleep 1`, out: '' }
+    const request = { command: 'sh go.sh', values: numbers(2), jobs: 2, network: true, overwrite: true }
+    const { map, sh } = await project(files, { ...request, env: { NIGHTSHIFT_OBSERVE: 'off' } })
+    await map()
+    expect(sh('ls out* | wc -l; sort out*')).toBe('2\n1\n2\n')
+  })
+
+  it.each([false, true])('keeps each version that tar extracts; with the network: %s', async network => {
+    const { map, sh } = await project({}, { command: 'tar xf {}', files: ['*.tar'], network })
+    sh('for i in 1 2 3 4 5 6; do echo $i >model; tar cf $i.tar model; done; rm model')
+    await map()
+    expect(sh('ls model* | wc -l; sort model*')).toBe(sh('echo 6; seq 6'))
+  })
+
   it('repeats no request and loses no entry if only some unobserved commands find the log missing', async () => {
     const { visit, count } = await rendezvous()
     const files = { 'go.sh': `${visit}; sleep 0.$1; echo $1 >>log` }
@@ -300,6 +316,23 @@ describe('backups', () => {
     const state =
       "git branch --format='%(refname:short)'; git log --format=%s | sort; find . -name '*.old' -o -name '*_2*'"
     expect(sh(`cd r; git fsck 2>/dev/null >&2; echo $(${state})`)).toBe('main topic 0 1 2\n')
+  })
+
+  it.each(['', '../outside/', 'linked/'])('are out of sight until the job ends, in %jtodo', async parent => {
+    const base = await folder({ 'work/keep': '', 'outside/keep': '', 'target/keep': '' })
+    const [cwd, todo] = [join(base, 'work'), `${parent}todo`]
+    const sh = (script: string): string => execFileSync('bash', ['-ec', script], { cwd, encoding: 'utf8' })
+    sh(`ln -s ../target linked; mkdir ${todo}; cd ${todo}; touch a b c`)
+    const command = `find . ../outside linked/ -name '*old*'; rm ${todo}/$(ls ${todo} | head -1); : {}`
+    const { results } = await client.map({ cwd, command, values: numbers(3), jobs: 1, write: ['../outside'] })
+    expect(results).toMatchObject(Array(3).fill({ exitCode: 0, stdout: '' }))
+    expect(sh(`echo $(ls -A ${todo}) $(find .. -name '.nightshift*')`)).toBe('a.old b.old c.old\n')
+  })
+
+  it('go to the backup of a directory that a later command has removed', async () => {
+    const { map, tree } = await project({ 'd/a': 'a' }, { command: '{}', values: ['rm d/a', 'rmdir d'], jobs: 1 })
+    expect((await map()).failed).toBe(0)
+    expect(tree()).toEqual({ 'd.old/a.old': 'a' })
   })
 
   it('are pointed out among the inputs', async () => {

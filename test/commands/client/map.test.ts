@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process'
-import { readdirSync, readFileSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
+import { lstatSync, readdirSync, readFileSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { connect, findCoordinator } from '../../../src/sdk/client/connect.ts'
@@ -241,9 +241,23 @@ describe('resuming', () => {
 it.each([
   [{ values: undefined }, 'NS_E_USAGE'],
   [{ jobs: 0 }, 'NS_E_USAGE'],
+  [{ write: ['/proc/nope/deeper'] }, 'NS_E_OUTPUT_UNWRITABLE'],
   [{ cwd: '/no/such/directory' }, 'NS_E_INPUT_UNREADABLE']
 ])('refuses %o', async (wrong, code) => {
   await expect(client.map({ command: 'true', values: [1], ...wrong })).rejects.toMatchObject({ code })
+})
+
+it('reports a fault of the coordinator instead of isolating the commands', async () => {
+  vi.spyOn(Nightshift.prototype, 'get').mockRejectedValueOnce(new NightshiftError('NS_E_INTERNAL', 'a passing fault'))
+  await expect(client.map({ command: 'true', values: [1] })).rejects.toMatchObject({ code: 'NS_E_INTERNAL' })
+})
+
+it('keeps the time of a new or replaced symlink', async () => {
+  const { cwd, map } = await project({}, { command: 'ln -sf nowhere link; touch -h -d @{} link', overwrite: true })
+  for (const seconds of [1000, 2000]) {
+    await map({ values: [seconds] })
+    expect(lstatSync(join(cwd, 'link')).mtimeMs).toBe(seconds * 1000)
+  }
 })
 
 it('isolates the commands where the coordinator cannot see their directory', async () => {

@@ -32,6 +32,7 @@ let runs = 0
 export async function runWith(machines: UserMachines, program: string, script: string) {
   const cwd = `runs/${++runs}`
   const setup = `cp -a ~/template/. . && cd project || exit; set -o pipefail; P() { timeout 120 ${program} "$@"; }`
-  const { code, stdout, stderr } = await machines.run(`${setup}\n${script}`, { cwd })
+  const keeping = `K() { timeout 120 ${program.replace(' --overwrite', '')} "$@"; }`
+  const { code, stdout, stderr } = await machines.run(`${setup}\n${keeping}\n${script}`, { cwd })
   return { code, stdout: stdout.replaceAll(cwd + '/project', ''), stderr, tree: treeOf(machines.path(cwd)) }
 }

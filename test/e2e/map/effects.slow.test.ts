@@ -83,6 +83,27 @@ describe.each(['laptop', 'both'])('on %s', place => {
   })
 })
 
+it('names the observer if a signal interrupts a command that has connected, and does without it in the retry', async () => {
+  const { code, stdout, stderr } = await map(`
+    S 'post $1; python3 -c "import os, signal as s; s.signal(s.SIGALRM, lambda *_: 0); s.setitimer(0, 2e-4, 2e-4)
+for _ in range(5000): os.mkdir(str(_)); os.rmdir(str(_))
+s.setitimer(0, 0)"'
+    N --retries 1 ./s ::: a; sent; N -j1 ./s ::: b`)
+  expect([code, stdout], stderr).toEqual([0, 'a\n'])
+  expect(stderr).toContain('NIGHTSHIFT_OBSERVE=off')
+})
+
+it.runIf(IS_ROOT).each([
+  ['', 'laptop\n'],
+  ['--localhost worker', 'desktop\nlaptop\n']
+])('chooses the machines for commands that connect to localhost with %j', async (option, hosts) => {
+  await needDesktop()
+  const { stdout, stderr } = await map(`
+    N ${option} --joblog log 'sleep 2; curl -s $L; : {}' ::: {1..8}; tail -n +2 log | cut -f2 | sort -u`)
+  expect(stdout, stderr).toBe(hosts)
+  expect(stderr.includes('--localhost worker')).toBe(option === '')
+})
+
 it('keeps every version if a commit replaces a file before another machine has fetched it', async () => {
   await needDesktop()
   const { stdout, stderr } = await map(`

@@ -34,3 +34,21 @@ ln -s leaf tree/alias
 tar cf tree.tar tree
 rm -r tree
 seq 5 | gzip >five.gz
+cat >reaper.pl <<'END'
+$SIG{CHLD} = sub { 1 while waitpid(-1, 1) > 0 };
+mkdir $ARGV[0];
+for (1 .. 200) { fork or exit; open my $file, '>', "$ARGV[0]/$_" or print "open: $!\n" }
+END
+cat >ticker.py <<'END'
+import os, signal, sys
+signal.signal(signal.SIGALRM, lambda *_: None)
+signal.setitimer(signal.ITIMER_REAL, 0.0005, 0.0005)
+os.mkdir(sys.argv[1])
+os.chdir(sys.argv[1])
+for i in range(200):
+    os.mkdir("new")
+    open("new/file", "w").close()
+    os.unlink("new/file")
+    os.replace("new", str(i))
+signal.setitimer(signal.ITIMER_REAL, 0)
+END

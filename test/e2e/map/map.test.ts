@@ -37,6 +37,23 @@ it('commits results, keeps replaced files, and names failures with their machine
   expect(stderr).toContain("nightshift map --resume-failed 'in/*.txt' -j 2 -- sh upper.sh {} {/.}.up")
 })
 
+it('refuses a directory for --results that cannot be made', async () => {
+  await expectOutput('map --results /proc/nope echo ::: a; echo $?', 2)
+})
+
+it.runIf(SLOW)('shows the backups of a killed job, and hides them again from its resumed commands', async () => {
+  await expectOutput(
+    `mkdir todo; touch todo/{a,b,c}
+    echo '[ $1 = 1 ] || until [ -e ~/resumed ]; do sleep .2; done; f=$(ls todo | head -1); rm todo/$f; echo $f' >take
+    nightshift map -j1 sh take ::: 1 2 3 >/dev/null & await '[ ! -e todo/a ]'; kill -9 $!
+    await '[ -e todo/a.old ]'; touch ~/resumed
+    map --resume -j1 sh take ::: 1 2 3 | tail -2; echo $(ls -A . todo)`,
+    'b',
+    'c',
+    '.: take todo todo: a.old b.old c.old'
+  )
+})
+
 it('runs a Python project unchanged, and resumes it after a change', async () => {
   const stderr = await expectOutput(
     `${readFileSync(new URL('python-project.sh', import.meta.url), 'utf8')}

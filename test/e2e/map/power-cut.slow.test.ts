@@ -26,6 +26,7 @@ const SCENARIOS: readonly Scenario[] = [
     result: name => [`${name}/out`, `${name}\n`.repeat(40_000)]
   },
   { name: 'edits and a log', options: '--overwrite', line: 'sed -i 1s/^/X/ {}; echo {.} >>log', result: edited },
+  { name: 'edits with backups', line: 'ls -A | grep old; sed -i 1s/^/X/ {}', result: edited },
   { name: 'edits in place', options: '--in-place', line: 'sed -i 1s/^/X/ {}', result: edited }
 ]
 
@@ -92,7 +93,9 @@ describe.runIf(process.getuid?.() === 0 && existsSync('/dev/loop-control'))('aft
       return
     }
     expect(inDoubt, stderr).toEqual([])
-    expect(readdirSync(machines.path(cwd)).filter(name => /^\.|\.old/.test(name))).toEqual([])
+    const backups = readdirSync(machines.path(cwd)).filter(name => /^\.|\.old/.test(name))
+    const kept = line.includes('old') ? NAMES.map(name => [`${name}.txt.old`, `${name}\n`]) : []
+    expect(backups.map(name => [name, read(name)])).toEqual(kept)
     if (line.includes('log')) expect(read('log')).toBe(stdout)
   })
 

@@ -100,7 +100,7 @@ export class CallerView implements View {
     const changed = [...this.#watch.changed].filter(path => this.#caller.root.tree.known(path)?.children === undefined)
     this.#watch.clear()
     if (hasRemovedDirectory || obstacle !== undefined || (await this.#holdsAny(changed))) return false
-    if (stale.length > 0) await this.#overlays.dropCachedNames(this.launcher, stale)
+    if (stale.length > 0) await this.#dropCachedNames(stale)
     return true
   }
 
@@ -114,7 +114,7 @@ export class CallerView implements View {
     for (const mount of this.#overlays.mounts.filter(({ role }) => role === 'recorded')) {
       const own = paths.filter(path => isWithin(path, [mount.target]))
       for (const path of own) removeEntry(this.#overlays.upperOf(mount) + path.slice(mount.target.length))
-      if (own.length > 0) await this.#overlays.dropCachedNames(this.launcher, [mount])
+      if (own.length > 0) await this.#dropCachedNames([mount])
     }
     this.#caller.root.expire()
     return true
@@ -124,7 +124,7 @@ export class CallerView implements View {
     await this.#caller.root.catchUp(1, 0)
     this.#watch.unpinAll()
     await this.#forgetStale()
-    await this.#overlays.dropCachedNames(this.launcher, this.#staleMounts())
+    await this.#dropCachedNames(this.#staleMounts())
   }
 
   written(): FoundFile[] {
@@ -186,11 +186,16 @@ export class CallerView implements View {
     if (this.#watch.stale.size === 0 || this.#isPersistent || !this.launcher.isRunning) return
     const forget = async (): Promise<void> => {
       const held = await this.#heldPaths()
-      await this.#overlays.dropCachedNames(this.launcher, this.#staleMounts())
+      await this.#dropCachedNames(this.#staleMounts())
       this.#watch.forgetStale(held)
     }
     // It fails only if the launcher has ended, which the command's run reports.
     await forget().catch(() => undefined)
+  }
+
+  async #dropCachedNames(mounts: readonly OverlayMount[]): Promise<void> {
+    this.#overlays.dropCachedNames(this.launcher, mounts)
+    await this.launcher.ask(['ping'])
   }
 
   async #holdsAny(paths: readonly string[]): Promise<boolean> {

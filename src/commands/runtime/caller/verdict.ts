@@ -9,8 +9,9 @@ const START_WORKER = 'start a worker on this machine with "nightshift up"'
 
 export const NEEDS_COPY: CommandFailure = {
   code: 'NEEDS_CALLER',
-  message: 'it renames a directory, which an overlay cannot do',
-  remedy: START_WORKER
+  message: 'it renames a directory or changes files of another user or group, which an overlay cannot do',
+  remedy: START_WORKER,
+  advice: 'use --in-place'
 }
 
 const ENDED_BY_SIGILL = 132
@@ -39,7 +40,13 @@ interface Attempt {
   readonly hasCaller?: boolean | undefined
 }
 
-/** Decides what becomes of the attempts of one slot in the caller's file system. */
+/** Why a run's machine or view is at fault, and what would follow: a rerun there, or one on the caller's machine. */
+export interface Move {
+  readonly cause: CommandFailure
+  readonly next: 'rerun' | 'report'
+}
+
+/** Judges the attempts of one slot in the caller's file system. */
 export class CallerVerdicts {
   readonly #caller: CallerAccess
   #staleRuns = 0
@@ -48,19 +55,27 @@ export class CallerVerdicts {
     this.#caller = caller
   }
 
-  /** Returns undefined if the outcome counts, and throws once the job has given up the view on this machine. */
-  judge({ obstacle, exitCode, errors, hasCaller }: Attempt): CommandFailure | 'rerun' | undefined {
-    const { root, giveUp } = this.#caller
-    if (root.mount.isClosed) return giveUp('its FUSE mount has ended')
+  /** Returns undefined if the outcome counts. */
+  judge({ obstacle, exitCode, errors, hasCaller }: Attempt): Move | undefined {
+    const { root } = this.#caller
+    if (root.mount.isClosed) return this.#giveUp('its FUSE mount has ended')
     if (obstacle?.kind === 'changed' && ++this.#staleRuns <= MAX_STALE_RUNS) {
       root.distrust()
-      return 'rerun'
+      return { cause: observedFailure(obstacle), next: 'rerun' }
     }
     this.#staleRuns = 0
-    if (obstacle !== undefined) return observedFailure(obstacle)
-    if (exitCode === ENDED_BY_SIGILL && hasCaller === true) return ILLEGAL_INSTRUCTION
+    if (obstacle !== undefined) return { cause: observedFailure(obstacle), next: 'report' }
+    if (exitCode === ENDED_BY_SIGILL && hasCaller === true) return { cause: ILLEGAL_INSTRUCTION, next: 'report' }
     const program = errors === undefined ? undefined : root.ownPrograms.blamedBy(errors, exitCode)
-    return program === undefined ? undefined : giveUp(`a command needs ${program}, which only that machine has`)
+    return program === undefined ? undefined : this.#giveUp(`a command needs ${program}, which only that machine has`)
+  }
+
+  #giveUp(why: string): Move {
+    this.#caller.giveUp(why)
+    return {
+      cause: { code: 'NEEDS_CALLER', message: why, remedy: START_WORKER, advice: 'use --share snapshot' },
+      next: 'rerun'
+    }
   }
 }
 
@@ -68,7 +83,7 @@ export function observedFailure({ kind, path, message = '' }: Obstacle): Command
   const problems = {
     withheld: `needs ${path}, which is not shared with other machines`,
     socket: `needs ${path}, which is a socket or FIFO of this machine`,
-    changed: `needs ${path}, which keeps changing`,
+    changed: `needs ${path}, which changed while it ran`,
     write: `writes ${path}, which is outside the project`,
     failed: `needs ${path}, which could not be fetched (${message})`
   }

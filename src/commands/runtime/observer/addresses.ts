@@ -12,27 +12,29 @@ export function isMachineService(socketPath: string): boolean {
   return MACHINE_SERVICE.test(socketPath)
 }
 
+/** Undefined unless it is an IP address. */
+export function portOf(address: Buffer): number | undefined {
+  return address.length >= 4 && [AF_INET, AF_INET6].includes(address.readUInt16LE())
+    ? address.readUInt16BE(2)
+    : undefined
+}
+
 /**
  * Where a connection leads. Undefined if it can have no effect outside the command.
  * @param address a `struct sockaddr`; empty if it is not known
- * @param isOwnPort the command itself listens on that port
  */
-export function destinationOf(
-  address: Buffer,
-  isOwnPort: boolean,
-  hasNetwork: boolean
-): 'loopback' | 'outside' | undefined {
+export function destinationOf(address: Buffer, hasNetwork: boolean): 'loopback' | 'outside' | undefined {
   const family = address.length < 4 ? undefined : address.readUInt16LE()
   if (family === AF_UNIX) {
     const name = address.toString('latin1', 2)
     // An abstract name belongs to the network namespace.
     return isMachineService(name) || (name.startsWith('\0') && !hasNetwork) ? undefined : 'outside'
   }
-  if (family !== AF_INET && family !== AF_INET6) return 'outside'
-  if (!hasNetwork || LOOKUP_PORTS.includes(address.readUInt16BE(2))) return undefined
+  const port = portOf(address)
+  if (port === undefined) return 'outside'
+  if (!hasNetwork || LOOKUP_PORTS.includes(port)) return undefined
   const host = family === AF_INET ? address.toString('hex', 4, 8) : address.toString('hex', 8, 24)
-  if (!LOOPBACK.test(host)) return 'outside'
-  return isOwnPort ? undefined : 'loopback'
+  return LOOPBACK.test(host) ? 'loopback' : 'outside'
 }
 
 /** These look up the machine's own name, and do without it. */
@@ -40,7 +42,6 @@ const LOOKS_UP_OWN_NAME = /^(git|java|hostname)$/
 
 /** Whether a connection that a program attempts shows that it needs the network. */
 export function wantsNetwork(address: Buffer, program: string): boolean {
-  if (address.length < 4 || ![AF_INET, AF_INET6].includes(address.readUInt16LE())) return false
-  const port = address.readUInt16BE(2)
+  const port = portOf(address) ?? 0
   return port === DNS_PORT ? !LOOKS_UP_OWN_NAME.test(program) : port !== 0
 }

@@ -1,47 +1,60 @@
-// Interprets the observer's report. It has a letter for each kind of call on a file, in the order of first occurrence:
-//
-//   r  opened for reading              t  truncated, removed, or replaced by a rename
-//   w  opened for writing              m  renamed
-//   u  opened for both                 d  a directory that was to be renamed, and is still there
-//   a  opened for appending            l  locked
-//   +  the same, and for reading       g  the call before it was made under a lock
+// Interprets the observer's report on the files that a command has written.
 import { accessStamp, type FileAccess } from '../../../model/command.ts'
+
+/** `update` is an open for reading and writing. `replace` truncates a file, removes it, or renames another over it. */
+export type FileCall = 'read' | 'write' | 'update' | 'append' | 'append-read' | 'replace' | 'move' | 'lock'
 
 export interface ObservedFile extends FileAccess {
   /** its size when it was first opened for appending */
   readonly baseSize: number
-  readonly hasFailedRename: boolean
 }
+
+export interface FileHistory {
+  /** each kind once, in the order of first occurrence */
+  readonly calls: readonly FileCall[]
+  /** the file was missing or empty before the first call */
+  readonly wasEmpty: boolean
+  /** the command may have looked the name up before the first call */
+  readonly wasLookedUp: boolean
+  readonly baseSize: number
+  readonly tracesReads: boolean
+}
+
+const APPENDING: ReadonlySet<FileCall> = new Set(['append', 'append-read', 'lock'])
 
 /** @param pathPrefix is removed from each path */
 export function parseAccesses(report: string, pathPrefix: string, tracesReads: boolean): Map<string, ObservedFile> {
   const fields = report.split('\0')
   const files = new Map<string, ObservedFile>()
   for (let i = 0; i + 1 < fields.length; i += 2) {
-    const [calls = '', ...numbers] = (fields[i + 1] ?? '').split(' ')
-    const [isCached = 0, hasForgotten = 0, size = -1, mtimeMs = 0, baseSize = -1, isInherited = 0] = numbers.map(Number)
-    const wasEmpty = size <= 0
-    const wasChecked = isCached + hasForgotten > 0 || calls.includes('+')
-    // `[ -e log ] || : >log` only makes sure that there is a file to append to.
-    const onlyCreates = wasEmpty && baseSize === 0 && (wasChecked || calls.startsWith('w'))
-    const use = useOf(onlyCreates ? calls.replace(/^[tw]g?/, '') : calls, wasEmpty)
-    const mayHaveReadBefore = !tracesReads && !wasEmpty && isCached + hasForgotten > 0
+    const [names = '', ...numbers] = (fields[i + 1] ?? '').split(' ')
+    const [isGuarded, isCached, size = -1, mtimeMs = 0, baseSize = -1, isInherited] = numbers.map(Number)
+    const calls = names.split(',') as FileCall[]
+    const [wasEmpty, wasLookedUp] = [size <= 0, isCached === 1]
+    const use = useOf({ calls, wasEmpty, wasLookedUp, baseSize, tracesReads })
     files.set((fields[i] ?? '').slice(pathPrefix.length), {
-      use: mayHaveReadBefore && use !== 'read' ? 'unknown' : use,
-      seen: mayHaveReadBefore ? undefined : accessStamp(size < 0 ? undefined : { size, mtimeMs }),
-      emptiness: wasEmpty ? (wasChecked ? 'checked' : 'unchecked') : undefined,
-      isRedirection: isInherited > 0 || undefined,
-      wasGuarded: calls.includes('g') || undefined,
-      baseSize,
-      hasFailedRename: calls.includes('d')
+      use,
+      seen:
+        !tracesReads && !wasEmpty && wasLookedUp ? undefined : accessStamp(size < 0 ? undefined : { size, mtimeMs }),
+      emptiness: wasEmpty ? (wasLookedUp || calls.includes('append-read') ? 'checked' : 'unchecked') : undefined,
+      isRedirection: isInherited === 1 || undefined,
+      wasGuarded: isGuarded === 1 || undefined,
+      baseSize
     })
   }
   return files
 }
 
-function useOf(calls: string, wasEmpty: boolean): FileAccess['use'] {
+export function useOf({ calls: all, wasEmpty, wasLookedUp, baseSize, tracesReads }: FileHistory): FileAccess['use'] {
+  // `[ -e log ] || : >log` only makes sure that there is a file to append to.
+  const mayCreate = all[0] === 'write' || (all[0] === 'replace' && (wasLookedUp || all.includes('append-read')))
+  const calls = wasEmpty && baseSize === 0 && mayCreate ? all.slice(1) : all
+  const others = calls.filter(call => !APPENDING.has(call))
   // Reading an empty file leaves no trace, so one that was readable under a lock counts as read.
-  if (wasEmpty && /^[a+]*\+a?l/.test(calls)) return 'read'
-  if (/^[a+l]+$/.test(calls)) return 'appended'
-  return /^[a+lw]*t/.test(calls) || (wasEmpty && calls.startsWith('w')) ? 'overwritten' : 'read'
+  const beforeLock = calls.slice(0, Math.max(0, calls.indexOf('lock')))
+  if (wasEmpty && beforeLock.includes('append-read') && beforeLock.every(call => APPENDING.has(call))) return 'read'
+  const isReplaced = others.find(call => call !== 'write') === 'replace' || (wasEmpty && calls[0] === 'write')
+  if (others.length > 0 && !isReplaced) return 'read'
+  if (!tracesReads && !wasEmpty && wasLookedUp) return 'unknown'
+  return isReplaced ? 'overwritten' : 'appended'
 }

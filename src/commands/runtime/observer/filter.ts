@@ -4,7 +4,7 @@ import { AUDIT_ARCH, type SyscallName, SYSCALLS } from '../syscalls.ts'
 
 /**
  * The launcher and the observer are under the filter too, and must not wait for themselves. They mark their own calls
- * with a bit that `open` and `unlinkat` ignore, and with an unusual size for the structure of `openat2`.
+ * with a bit that `open` and the calls with a directory descriptor ignore, and with an unusual size for the structure of `openat2`.
  */
 export const OBSERVER_CONSTANTS = { own_open: 0x4000_0000, own_how_bytes: 184, no_follow: constants.O_NOFOLLOW }
 
@@ -21,39 +21,45 @@ const argument = (index: number): Instruction => [LOAD, ARGUMENTS_OFFSET + 8 * i
 const unless = (index: number, test: number, value: number): Rule => [argument(index), [test, value, 1], NOTIFY, ALLOW]
 
 const UNOBSERVED_OPENS = constants.O_DIRECTORY | O_PATH | OBSERVER_CONSTANTS.own_open
-const ALWAYS: readonly SyscallName[] = [
-  ...(['creat', 'truncate', 'ftruncate', 'rename', 'renameat', 'renameat2'] as const),
-  ...(['unlink', 'mkdir', 'mkdirat', 'bind', 'connect'] as const)
-]
-const CONDITIONAL: readonly (readonly [SyscallName, Rule])[] = [
-  ['openat2', unless(3, JUMP_IF_EQUAL, OBSERVER_CONSTANTS.own_how_bytes)],
-  ['unlinkat', [[LOAD, ARGUMENTS_OFFSET + 4], [JUMP_IF_EQUAL, OBSERVER_CONSTANTS.own_open, 1], NOTIFY, ALLOW]],
-  ['sendto', unless(5, JUMP_IF_EQUAL, 0)],
-  ['flock', [argument(1), [JUMP_IF_SET, LOCK_EX, 1], ALLOW, NOTIFY]],
+const UNLESS_OWN: Rule = [[LOAD, ARGUMENTS_OFFSET + 4], [JUMP_IF_EQUAL, OBSERVER_CONSTANTS.own_open, 1], NOTIFY, ALLOW]
+
+type Rules = Partial<Record<SyscallName, Rule>>
+const each = (names: readonly SyscallName[], rule: Rule): Rules => Object.fromEntries(names.map(name => [name, rule]))
+
+const CONNECTIONS_AND_LOCKS: Rules = {
+  ...each(['bind', 'connect'], [NOTIFY]),
+  sendto: unless(5, JUMP_IF_EQUAL, 0),
+  flock: [argument(1), [JUMP_IF_SET, LOCK_EX, 1], ALLOW, NOTIFY],
   // SQLite calls F_SETLK several times for each query. What it protects shows as a conflict over the database.
-  ['fcntl', [argument(1), [JUMP_IF_EQUAL, F_SETLKW, 2], [JUMP_IF_EQUAL, F_OFD_SETLKW, 1], ALLOW, NOTIFY]]
-]
+  fcntl: [argument(1), [JUMP_IF_EQUAL, F_SETLKW, 2], [JUMP_IF_EQUAL, F_OFD_SETLKW, 1], ALLOW, NOTIFY]
+}
 
 export interface ObserverScope {
   readonly hasNetwork: boolean
-  /** Also observe the files that are opened only for reading. There are far more of those, and each costs time. */
-  readonly tracesReads: boolean
+  /** Which file calls are observed. Far more files are opened for reading than for writing, and each costs time. */
+  readonly watched: 'none' | 'writes' | 'all'
 }
 
 /** The program in classic BPF. */
-export function observerFilter({ hasNetwork, tracesReads }: ObserverScope): Buffer {
-  const always: readonly SyscallName[] = hasNetwork ? [...ALWAYS, 'sendmsg', 'sendmmsg'] : ALWAYS
+export function observerFilter({ hasNetwork, watched }: ObserverScope): Buffer {
   const openRule = (flags: number): Rule => {
     const onlyWrites: Rule = [argument(flags), [JUMP_IF_SET, constants.O_WRONLY | constants.O_RDWR, 1], ALLOW]
-    return [...(tracesReads ? [] : onlyWrites), ...unless(flags, JUMP_IF_SET, UNOBSERVED_OPENS)]
+    return [...(watched === 'all' ? [] : onlyWrites), ...unless(flags, JUMP_IF_SET, UNOBSERVED_OPENS)]
   }
-  const opens = [
-    ['openat', openRule(2)],
-    ['open', openRule(1)]
-  ] as const
-  const all = [...opens, ...CONDITIONAL, ...always.map(name => [name, [NOTIFY]] as const)]
+  const files: Rules = {
+    openat: openRule(2),
+    open: openRule(1),
+    openat2: unless(3, JUMP_IF_EQUAL, OBSERVER_CONSTANTS.own_how_bytes),
+    ...each(['unlinkat', 'mkdirat', 'renameat2'], UNLESS_OWN),
+    ...each(['creat', 'truncate', 'ftruncate', 'rename', 'renameat', 'unlink', 'mkdir'], [NOTIFY])
+  }
+  const all = Object.entries({
+    ...(watched === 'none' ? {} : files),
+    ...CONNECTIONS_AND_LOCKS,
+    ...each(hasNetwork ? ['sendmsg', 'sendmmsg'] : [], [NOTIFY])
+  })
   const rules = all.flatMap(([name, rule]): Rule => {
-    const number = SYSCALLS[name]
+    const number = SYSCALLS[name as SyscallName]
     return number === undefined ? [] : [[JUMP_IF_EQUAL, number, 0, rule.length], ...rule]
   })
   const start: Rule = [[LOAD, ARCH_OFFSET], [JUMP_IF_EQUAL, AUDIT_ARCH ?? 0, 1], ALLOW, [LOAD, NUMBER_OFFSET]]

@@ -2,10 +2,12 @@
 # connects to something, and this program takes note and lets the call go on. It is the launcher's parent, because Yama
 # lets a process read only the memory of its descendants. Its messages reach the worker through the launcher:
 #
-#   q ID connect ADDRESS IS_OWN_PORT PROGRAM   a call waits until the worker sends its ID back
-#   q ID lock PATH                             likewise
-#   q 0 unlock PATH                            the command has released a lock under which it changed nothing
-#   u ...                                      what the command did to each file that it wrote; see file-accesses.ts
+#   q ID connect ADDRESS PID PROGRAM SOCKETS...   a call waits until the worker sends its ID back
+#   q ID lock PATH                                likewise
+#   q 0 unlock PATH                               the command has released a lock under which it changed nothing
+#   q 0 interrupted                               a signal has interrupted a call; see `run`
+#   a                                             for the launcher: the command has made its first observed call
+#   u ...                                         what the command did to each file that it wrote; see file-accesses.ts
 package Observer;
 use strict;
 use warnings;
@@ -13,12 +15,11 @@ use warnings;
 my ($RECEIVE, $SEND, $SET_FLAGS, $CONTINUE, $SYNC_WAKE_UP) = (0xc0502100, 0xc0182101, 0x40082104, 1, 1);
 my ($O_WRONLY, $O_RDWR, $O_CREAT, $O_NOCTTY, $O_TRUNC, $O_APPEND) = (1, 2, 0x40, 0x100, 0x200, 0x400);
 my ($O_EXCL, $O_NONBLOCK, $O_CLOEXEC, $O_PATH) = (0x80, 0x800, 0x80000, 0x200000);
-my ($AT_FDCWD, $AT_SYMLINK_NOFOLLOW) = (-100, 0x100);
+my ($AT_FDCWD, $AT_SYMLINK_NOFOLLOW, $AT_REMOVEDIR) = (-100, 0x100, 0x200);
 my ($RESOLVE_CACHED, $RENAME_EXCHANGE, $STATX_BASIC_STATS, $IN_ACCESS_ONCE) = (0x20, 2, 0x7ff, 0x80000001);
 my ($S_IFMT, $S_IFREG, $S_IFDIR, $S_IFLNK) = (0xf000, 0x8000, 0x4000, 0xa000);
 my ($F_GETLK, $F_WRLCK, $F_UNLCK, $LOCK_SH_NB, $LOCK_UN) = (5, 1, 2, 5, 8);
-my ($AF_UNIX, $AF_INET, $AF_INET6, $EAGAIN) = (1, 2, 10, 11);
-my $TOUCH_FLAGS = $O_WRONLY | $O_CREAT | $O_NOCTTY | $O_NONBLOCK;
+my ($AF_UNIX, $AF_INET, $AF_INET6, $EAGAIN, $EXDEV) = (1, 2, 10, 11, 18);
 my ($PATH_MAX, $SHORT_PATH_BYTES, $MAX_ADDRESS_BYTES) = (4096, 256, 128);
 my ($MAX_SYMLINK_DEPTH, $MAX_FILES) = (40, 100_000);
 my $LOCK_POLL_SECONDS = 0.05;
@@ -27,9 +28,9 @@ my $MIN_LOCK_SECONDS = 0.25;
 my $INSTALLED = qr{^/(?:usr|lib\w*|etc|proc|sys|dev)/};
 my $MODULE = qr{/(?:site-packages|__pycache__)/};
 
-my ($listener, $launcher, $launcher_pid, $recorded, $traces_reads, %constant);
+my ($listener, $launcher, $launcher_pid, $recorded, $watched, %constant);
 # The state of the current command.
-my (%files, %unrecorded, %locks, %waiting, %permitted, %own_sockets, %watches, $inotify);
+my (%files, %unrecorded, %locks, %waiting, %permitted, %own_sockets, %watches, $inotify, $is_active);
 
 sub tell_worker {
   my ($letter, @fields) = @_;
@@ -68,8 +69,8 @@ sub path_at {
   $path =~ $INSTALLED && $path !~ $recorded ? '' : $path;
 }
 
-# Tracing stat would be slow, and a signal could make it fail. But a command's overlay is newly mounted, so a name is in
-# the kernel's cache only if the command has looked it up.
+# Tracing stat would be slow, and a signal could make it fail. But a command starts with an empty directory cache, so
+# a name is in there only if the command has looked it up.
 sub was_looked_up {
   my ($directory, $name) = @_;
   my $how = pack "a$constant{own_how_bytes}", pack 'Q3', $O_PATH | $constant{no_follow}, 0, $RESOLVE_CACHED;
@@ -131,6 +132,9 @@ sub create_for {
   sysopen my $file, $path, $O_WRONLY | $O_CREAT | $constant{own_open}, $mode & 07777;
 }
 
+sub has_call { grep { $_ eq $_[1] } @{ $_[0]{calls} } }
+sub add_call { !has_call(@_) && push @{ $_[0]{calls} }, $_[1] }
+
 # Notices reads that no observed call announces.
 sub watch_reads {
   my ($path) = @_;
@@ -140,57 +144,93 @@ sub watch_reads {
   }
   my $watch = $inotify ? syscall $constant{inotify_add_watch}, fileno $inotify, "$path", $IN_ACCESS_ONCE : -1;
   if ($watch < 0) {
-    $files{$path}{calls} .= 'r';
+    add_call($files{$path}, 'read');
   } else {
     $watches{$watch} = $path;
   }
 }
 
-# Records a call by its letter in file-accesses.ts.
+# Records a `FileCall` of file-accesses.ts, or a `mkdir`. Returns the real path and its type, if that is recorded.
 sub note {
   my ($call, $given, $follows, @opening) = @_;
-  return if $given eq '' || $call eq 'r' && ($unrecorded{$given} || $given =~ $MODULE);
+  return if $given eq '' || $call eq 'read' && ($unrecorded{$given} || $given =~ $MODULE);
   my ($path, $was_checked, $type, $size, $modified) = locate($given, $follows) or return;
   if ($path !~ $recorded) {
     $unrecorded{$given} = 1 if $given !~ m{^/proc/} && keys %unrecorded < $MAX_FILES;
     return;
   }
-  my @guards = $call =~ /[ra+]/ || $locks{$path} || $path =~ $MODULE ? () : grep { is_held($_) } values %locks;
+  my $appends = $call =~ /^append/;
+  my @guards = $call eq 'read' || $appends || $locks{$path} || $path =~ $MODULE ? () : grep { is_held($_) } values %locks;
   $_->{has_changes} = 1 for @guards;
-  return if $call eq 'k' || !$files{$path} && keys %files >= $MAX_FILES;
-  $call = 'd' if $call eq 'm' && $type == $S_IFDIR;
+  return ($path, $type) if $call eq 'mkdir' || !$files{$path} && keys %files >= $MAX_FILES;
   my $file = $files{$path} //= {
-    calls  => '',
-    before => join(' ', $was_checked, $call eq 'r' ? 0 : has_forgotten_lookups($path), $size, $modified),
+    calls      => [],
+    is_guarded => 0,
+    before     => join(' ', $was_checked || ($call eq 'read' ? 0 : has_forgotten_lookups($path)), $size, $modified),
   };
-  return if index($file->{calls}, $call) >= 0;
-  $file->{calls} .= @guards ? "${call}g" : $call;
-  return if $call !~ /[a+]/;
+  my $is_new = add_call($file, $call);
+  $file->{is_guarded} = 1 if $is_new && @guards;
+  return ($path, $type) if !$is_new || !$appends;
   my $is_inherited = $opening[1] & $O_CLOEXEC ? 0 : 1;
   $file->{append} //= ($type == $S_IFREG ? size_before_append($path, $size) : 0) . " $is_inherited";
-  return if $traces_reads && $call eq 'a' || $file->{calls} =~ /[^a+l]/;
+  return if $watched eq 'all' && $call eq 'append' || grep { !/^append|lock/ } @{ $file->{calls} };
   create_for($path, @opening) if !$type;
   watch_reads($path);
 }
+
+sub program { main::slurp("/proc/$_[0]/comm") =~ s/\n//r }
 
 sub on_open {
   my ($pid, $path, $flags, $mode) = @_;
   # flock(1) opens its file in this way, and does not read it.
   return if !defined $flags || ($flags & ($O_WRONLY | $O_RDWR | $O_CREAT | $O_TRUNC)) == $O_CREAT && $flags & $O_NOCTTY;
+  # touch(1) writes nothing, which is an empty append. tar opens its files with the same flags.
+  my $appends = !($flags & ($O_EXCL | $O_TRUNC)) && ($flags & $O_APPEND || $flags & $O_WRONLY && program($pid) eq 'touch');
   my $call =
-      $flags & $O_TRUNC                       ? 't'
-    : $flags & $O_APPEND                      ? ($flags & $O_RDWR ? '+' : 'a')
-    : ($flags & $TOUCH_FLAGS) == $TOUCH_FLAGS ? 'a'
-    : $flags & $O_RDWR                        ? 'u'
-    : $flags & $O_WRONLY                      ? 'w'
-    :                                           'r';
+      $flags & $O_TRUNC  ? 'replace'
+    : $appends           ? ($flags & $O_RDWR ? 'append-read' : 'append')
+    : $flags & $O_RDWR   ? 'update'
+    : $flags & $O_WRONLY ? 'write'
+    :                      'read';
   note($call, $path, 1, $pid, $flags, $mode);
+}
+
+sub own_rename { syscall($constant{renameat2}, main::own_cwd(), "$_[0]", $AT_FDCWD, "$_[1]", 0) == 0 }
+
+# An overlay renames only directories that the command has made, so this rebuilds others entry by entry, as mv does.
+# It moves all or nothing.
+sub move_tree {
+  my ($from, $to) = @_;
+  return 1 if own_rename($from, $to);
+  my $stats = "\0" x 256;
+  return 0 if $! != $EXDEV || syscall $constant{statx}, $AT_FDCWD, "$from", 0, $STATX_BASIC_STATS, $stats;
+  return 0 if syscall $constant{mkdirat}, main::own_cwd(), "$to", 0700;
+  my ($mode, @times) = unpack '@28 S @64 q L @112 q L', $stats;
+  my ($is_moved, @moved) = (1);
+  for my $name (main::names($from)) {
+    note('move', "$from/$name", 0);
+    $is_moved = move_tree("$from/$name", "$to/$name") or last;
+    push @moved, $name;
+  }
+  if (!$is_moved || syscall $constant{unlinkat}, main::own_cwd(), "$from", $AT_REMOVEDIR) {
+    own_rename("$to/$_", "$from/$_") for @moved;
+    syscall $constant{unlinkat}, main::own_cwd(), "$to", $AT_REMOVEDIR;
+    return 0;
+  }
+  chmod $mode & 07777, $to;
+  syscall $constant{utimensat}, $AT_FDCWD, "$to", pack('q4', @times), 0;
+  1;
 }
 
 sub on_rename {
   my ($from, $to, $flags) = @_;
-  note('m', $from, 0);
-  note($flags & $RENAME_EXCHANGE ? 'm' : 't', $to, 0);
+  note('replace', $to, 0) if !($flags & $RENAME_EXCHANGE);
+  for my $given ($from, $flags & $RENAME_EXCHANGE ? $to : ()) {
+    my ($path, $type) = note('move', $given, 0);
+    next if !$type || $type != $S_IFDIR;
+    my $beside = $path =~ s{[^/]*\z}{.nightshift-renamed}r;
+    own_rename($beside, $path) if move_tree($path, $beside);
+  }
 }
 
 sub is_held {
@@ -221,7 +261,7 @@ sub on_lock {
   my $descriptor = descriptor_path($pid, $fd);
   my $path = readlink($descriptor) // return;
   return if !-f $descriptor && !-d _;
-  $files{$path}{calls} .= 'l' if $files{$path} && $files{$path}{calls} !~ /l/;
+  add_call($files{$path}, 'lock') if $files{$path};
   my $taker = [$pid, (thread_status($pid))[1]];
   if ($locks{$path}) {
     @{ $locks{$path} }{qw(since taker)} = (now(), $taker);
@@ -229,7 +269,7 @@ sub on_lock {
   }
   $waiting{$id} = sub {
     my $is_open = sysopen my $file, $descriptor, $constant{own_open};
-    $locks{$path} //= { file => $is_open && $file, since => now(), taker => $taker };
+    $locks{$path} //= { file => $is_open && $file, since => now(), taker => $taker, has_changes => $watched eq 'none' };
   };
   tell_worker('q', $id, 'lock', $path);
 }
@@ -265,32 +305,19 @@ sub on_bind {
   $own_sockets{ $is_unix ? socket_name($pid, $address) : readlink(descriptor_path($pid, $fd)) // '' } = 1;
 }
 
-sub is_own_port {
-  my $suffix = sprintf ':%04X', $_[0];
-  return 0 if !%own_sockets;
-  for my $line (map { split /\n/, main::slurp("/proc/self/net/$_") } qw(tcp tcp6 udp udp6)) {
-    my ($local, $inode) = (split ' ', $line)[1, 9];
-    return 1 if $local =~ /$suffix\z/ && $own_sockets{"socket:[$inode]"};
-  }
-  0;
-}
-
 # An address that cannot be read is empty, and is left to the worker like any other.
 sub on_connect {
   my ($id, $pid, $address) = @_;
   return if $permitted{$address};
-  my ($family, $port) = unpack 'S n', "$address\0\0\0\0";
-  my $is_own = 0;
+  my $family = unpack 'S', "$address\0\0";
   if ($family == $AF_UNIX) {
     my $name = socket_name($pid, $address);
     return if $own_sockets{$name} || $name !~ /^\0/ && !-S $name;
-  } elsif ($family == $AF_INET || $family == $AF_INET6) {
-    $is_own = is_own_port($port);
-  } elsif (length $address) {
-    return;
   }
-  $waiting{$id} = sub { $permitted{$address} = 1 };
-  tell_worker('q', $id, 'connect', unpack('H*', $address), $is_own, main::slurp("/proc/$pid/comm") =~ s/\n//r);
+  return if length $address && !grep { $family == $_ } $AF_UNIX, $AF_INET, $AF_INET6;
+  $waiting{$id} = sub { $permitted{$address} = $_[0] };
+  my @inodes = map { /^socket:\[(\d+)/ } keys %own_sockets;
+  tell_worker('q', $id, 'connect', unpack('H*', $address), $pid, program($pid), @inodes);
 }
 
 sub on_message {
@@ -310,15 +337,15 @@ my %handlers = (
   creat     => sub { on_open($_[1], path_at($_[1], $AT_FDCWD, $_[2]), $O_TRUNC) },
   openat    => sub { on_open($_[1], path_at(@_[1, 2, 3]), @_[4, 5]) },
   openat2   => sub { on_open($_[1], path_at(@_[1, 2, 3]), unpack 'Q2', read_memory(@_[1, 4], 16)) },
-  truncate  => sub { note($_[3] ? 'w' : 't', path_at($_[1], $AT_FDCWD, $_[2]), 1) },
-  ftruncate => sub { note($_[3] ? 'w' : 't', descriptor_path(@_[1, 2]), 1) },
+  truncate  => sub { note($_[3] ? 'write' : 'replace', path_at($_[1], $AT_FDCWD, $_[2]), 1) },
+  ftruncate => sub { note($_[3] ? 'write' : 'replace', descriptor_path(@_[1, 2]), 1) },
   rename    => sub { on_rename(path_at($_[1], $AT_FDCWD, $_[2]), path_at($_[1], $AT_FDCWD, $_[3]), 0) },
   renameat  => sub { on_rename(path_at(@_[1, 2, 3]), path_at(@_[1, 4, 5]), 0) },
   renameat2 => sub { on_rename(path_at(@_[1, 2, 3]), path_at(@_[1, 4, 5]), $_[6]) },
-  unlink    => sub { note('t', path_at($_[1], $AT_FDCWD, $_[2]), 0) },
-  unlinkat  => sub { note('t', path_at(@_[1, 2, 3]), 0) },
-  mkdir     => sub { note('k', path_at($_[1], $AT_FDCWD, $_[2]), 0) if %locks },
-  mkdirat   => sub { note('k', path_at(@_[1, 2, 3]), 0) if %locks },
+  unlink    => sub { note('replace', path_at($_[1], $AT_FDCWD, $_[2]), 0) },
+  unlinkat  => sub { note('replace', path_at(@_[1, 2, 3]), 0) },
+  mkdir     => sub { note('mkdir', path_at($_[1], $AT_FDCWD, $_[2]), 0) if %locks },
+  mkdirat   => sub { note('mkdir', path_at(@_[1, 2, 3]), 0) if %locks },
   bind      => sub { on_bind(@_[1, 2], address_at(@_[1, 3, 4])) },
   connect   => sub { on_connect(@_[0, 1], address_at(@_[1, 3, 4])) },
   sendto    => sub { on_connect(@_[0, 1], address_at(@_[1, 6, 7])) },
@@ -332,33 +359,37 @@ sub report {
   while ($inotify && sysread $inotify, my $events, 65536) {
     my @fields = unpack '(l L x8)*', $events;
     while (my ($watch, $mask) = splice @fields, 0, 2) {
-      $files{ $watches{$watch} }{calls} =~ s/[a+]\K/r/ if $watches{$watch} && $mask & $IN_ACCESS_ONCE;
+      next if !$watches{$watch} || !($mask & $IN_ACCESS_ONCE);
+      my $file = $files{ $watches{$watch} };
+      # The read may have come before all later calls.
+      $file->{calls} = [$file->{calls}[0], 'read', @{ $file->{calls} }[1 .. $#{ $file->{calls} }]];
     }
   }
-  my @written = grep { $files{$_}{calls} ne 'r' } keys %files;
-  $files{$_}{calls} =~ s/d/m/ for grep { $files{$_}{calls} =~ /d/ && !-d } @written;
-  my @fields = map { ($_, join ' ', @{ $files{$_} }{qw(calls before)}, $files{$_}{append} // ()) } @written;
+  my @written = grep { "@{ $files{$_}{calls} }" ne 'read' } keys %files;
+  my @fields = map {
+    my $file = $files{$_};
+    ($_, join ' ', join(',', @{ $file->{calls} }), @$file{qw(is_guarded before)}, $file->{append} // ());
+  } @written;
   tell_worker('u', @fields);
 }
 
-# The launcher sends the id of a call that may go on, 1 for a report, or 0 for the last one of a command.
-# Returns false once it has exited.
+# The launcher sends the id of a call that may go on, and whether that holds for later ones too. The id 0 asks for a
+# report on the running command. Returns false once it has exited.
 sub serve_launcher {
-  sysread($launcher, my $bytes, 8) or return 0;
-  my $id = unpack 'Q', $bytes;
-  if ($id <= 1) {
-    report();
-    return 1 if $id == 1;
-    %$_ = () for \(%files, %unrecorded, %locks, %waiting, %permitted, %own_sockets, %watches);
-  } elsif (my $on_permit = delete $waiting{$id}) {
-    $on_permit->();
-    resume($id);
-  }
+  sysread($launcher, my $bytes, 9) or return 0;
+  my ($id, $is_final) = unpack 'Q C', $bytes;
+  report() if !$id;
+  my $on_permit = delete $waiting{$id} or return 1;
+  $on_permit->($is_final);
+  resume($id);
   1;
 }
 
+# Until a call is received here, a signal makes it fail with EINTR, unless the handler has SA_RESTART. Nothing prevents
+# that, but the kernel numbers the calls, so it leaves a gap. The launcher ends a command with a `bind`, which shows a
+# gap at the end too.
 sub run {
-  ($listener, $launcher, $launcher_pid, my $constants, $traces_reads, my @directories) = @_;
+  ($listener, $launcher, $launcher_pid, my $constants, my $is_killable, $watched, my @directories) = @_;
   %constant = %$constants;
   my $alternatives = join '|', map { quotemeta } @directories;
   $recorded = qr{^($alternatives)/};
@@ -367,7 +398,7 @@ sub run {
   ioctl $listener, $SET_FLAGS, $SYNC_WAKE_UP;
   my $wanted = '';
   vec($wanted, fileno $_, 1) = 1 for $listener, $launcher;
-  my $polled_at = 0;
+  my ($polled_at, $next_id) = (0);
   while (1) {
     my $count = select my $ready = $wanted, undef, undef, %locks ? $LOCK_POLL_SECONDS : undef;
     if (%locks && ($count == 0 || time != $polled_at)) {
@@ -379,8 +410,17 @@ sub run {
     my $notification = "\0" x 256;
     next if !vec($ready, fileno $listener, 1) || !ioctl $listener, $RECEIVE, $notification;
     my ($id, $pid, $number, @arguments) = unpack 'Q L x4 l x12 Q6', $notification;
-    $by_number{$number}->($id, $pid, @arguments) if $pid != $launcher_pid;
-    resume($id) if !$waiting{$id};
+    my $is_own = $pid == $launcher_pid;
+    tell_worker('a') if !$is_own && !$is_active++;
+    tell_worker('q', 0, 'interrupted') if $id != ($next_id // $id);
+    $next_id = $id + 1;
+    $by_number{$number}->($id, $pid, @arguments) if !$is_own;
+    # Before Linux 5.19, a call can also be interrupted after it was received.
+    $waiting{$id} or resume($id) or $is_killable or tell_worker('q', 0, 'interrupted');
+    next if !$is_own || $number != $constant{bind};
+    report();
+    %$_ = () for \(%files, %unrecorded, %locks, %waiting, %permitted, %own_sockets, %watches);
+    $is_active = 0;
   }
 }
 

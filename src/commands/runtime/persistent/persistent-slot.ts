@@ -141,7 +141,8 @@ export class PersistentSlot {
     const verdict = this.#verdicts?.judge({ obstacle: caller?.obstacle, exitCode: end.exitCode, errors: complaint })
     if (verdict !== undefined) {
       content.discard()
-      return verdict === 'rerun' ? 'afresh' : voidOutcome({ startedAt, wallMs }, verdict)
+      signal.throwIfAborted()
+      return verdict.next === 'rerun' ? 'afresh' : voidOutcome({ startedAt, wallMs }, verdict.cause)
     }
     if (last === true) await process.close()
     return {

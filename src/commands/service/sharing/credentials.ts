@@ -5,7 +5,7 @@ import { readIgnoreRules } from '../../../fs/project.ts'
 import { isInstalledPath } from '../../../protocol/caller-files.ts'
 import { orUndefined } from '../../../util/fallible.ts'
 import { osPath } from '../../../util/os-string.ts'
-import { lineage } from '../../shared/tree.ts'
+import { HIDDEN_BACKUPS, lineage } from '../../shared/tree.ts'
 
 /** Files and directories that hold credentials, by the end of their path. */
 const CREDENTIALS = [
@@ -27,7 +27,9 @@ const CREDENTIALS = [
   // browsers
   ...['.mozilla', '.thunderbird', '.config/google-chrome', '.config/chromium'],
   // the system
-  ...['etc/shadow', 'etc/gshadow', 'etc/ssl/private', 'run/secrets', 'run/credentials']
+  ...['etc/shadow', 'etc/gshadow', 'etc/ssl/private', 'run/secrets', 'run/credentials'],
+  // backups, whose paths no longer tell
+  HIDDEN_BACKUPS
 ]
 /** Only files: a directory named `.env` is a venv. */
 const CREDENTIAL_FILE =
@@ -43,6 +45,8 @@ const STARTUP_FILE =
   /\/(\.(bashrc|bash_(profile|login|aliases)|profile|zshrc|zshenv|zprofile|t?cshrc|rprofile)|config\.fish)$/
 const ASSIGNED_SECRET = /(_KEY|APIKEY|TOKEN|SECRET|PASSWORD|PASSWD)\w*( *= *| +)["']?[\w+-]/
 const SECRET_NAME = /(^|[._-])(key|apikey|secret|token|password)s?([._-]|$)/
+/** An ignore rule for all files, or for all with an extension. */
+const NAMES_NO_FILE = /^[/*]*\*(\.|\s*$)/
 /** What `map`, editors and people add to the name of a copy. */
 const BACKUP_SUFFIX = /(?<=[^/])(\.(old(-\d+)?|new|unfinished|bak|backup|orig|save|\d+|~\d+~)|~)+(?=\/|$)/g
 /** As for a version that `map` keeps beside another. Numbered tokens are more likely data. */
@@ -71,14 +75,15 @@ export function hasCredentialContent(path: string, content: Buffer): boolean {
   return PRIVATE_KEY.test(text) || (MAY_HAVE_LOGINS.test(original) && URL_WITH_PASSWORD.test(text))
 }
 
-/** A small file that its owner has closed to others, and either named like a secret or kept out of git. */
+/** A small file that its owner has closed to others, and either named like a secret or kept out of git by name. */
 export function isKeptSecret(path: string, mode: number, cwd: string): boolean {
   if ((mode & READABLE_BY_OTHERS) !== 0 || !containsPath(cwd, path)) return false
   if (SECRET_NAME.test(basename(path).toLowerCase())) return true
   // Under a strict umask every file is closed. Temporary files are too, and end up in ignored directories.
   if (((tryStat(dirname(path))?.mode ?? 0) & READABLE_BY_OTHERS) === 0) return false
   const name = basename(path).replaceAll(BACKUP_SUFFIX, '')
-  return [cwd, dirname(path)].some(directory => readIgnoreRules(directory, ['.gitignore'])?.ignores(name) === true)
+  const rulesIn = (directory: string) => readIgnoreRules(directory, ['.gitignore'], rule => !NAMES_NO_FILE.test(rule))
+  return [cwd, dirname(path)].some(directory => rulesIn(directory)?.ignores(name) === true)
 }
 
 /** All the tests at once, for a file that is about to be copied. The file server applies them step by step. */
