@@ -12,7 +12,7 @@ export const MS_RDONLY = 1
 export const MS_BIND = 4096
 const MS_REMOUNT = 32
 
-/** A new mount costs more than a quick command. So if one has only added files, they are removed through the overlay. */
+/** A new mount costs more than a quick command. So its new files are removed through the overlay. */
 const MAX_UNDONE_PATHS = 64
 
 export interface OverlayMount {

@@ -69,7 +69,7 @@ function freeBytes(path: string): number {
 
 /**
  * Without root an overlay cannot copy up a file of another user or group, nor rename a directory without the observer.
- * It takes two of three signs to conclude that: the command has failed, has printed the error, or has written such a file.
+ * It takes two of three signs to conclude that: the command has failed, printed the error, or written such a file.
  */
 export function hasMetOverlayLimit(
   { exitCode }: Exit,

@@ -4,7 +4,6 @@ import { CommandScheduler } from '../scheduler/scheduler.ts'
 import { machineSummaries, notPlacedError, runningOn, slotStatus } from '../scheduler/status.ts'
 import type { JobMachine } from '../scheduler/task.ts'
 import { type JobDemand, type PoolOutlook } from '../../coordinator/pools/demand.ts'
-import { listenersOn } from '../shared/listeners.ts'
 import { removeEntry } from '../shared/tree.ts'
 import {
   type CommandEvent,
@@ -20,7 +19,6 @@ import {
   type ChannelToWorker,
   type CoordinatorJobMessage,
   forJob,
-  type Intent,
   type JobOrigin,
   type SchedulingMessage,
   type WorkerJobMessage
@@ -316,8 +314,6 @@ export class RunningCommandJob {
       case 'output':
         return this.events.push(message)
       default:
-        if (message.type === 'intent' && reachesNobody(message.intent))
-          return member.to.send({ type: 'permit', seq: message.seq, id: message.id })
         this.#scheduler.handle(machine, message, Date.now())
     }
     this.#planSoon()
@@ -462,9 +458,4 @@ export class RunningCommandJob {
     this.#directory.seal()
     this.#links.closeJob(this.#recorder.record.id)
   }
-}
-
-/** Whether a connection to `localhost` finds a server on neither machine. Only Linux tells. */
-function reachesNobody(intent: Intent): boolean {
-  return 'unusedPort' in intent && process.platform === 'linux' && listenersOn(intent.unusedPort).length === 0
 }

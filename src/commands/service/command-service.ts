@@ -17,8 +17,9 @@ import { NightshiftError } from '../../model/errors.ts'
 import { jobEnded } from '../../model/states.ts'
 import { newJobId } from '../../model/task.ts'
 import { shortPeer } from '../../model/labels.ts'
-import type { ChannelToWorker } from '../../protocol/commands.ts'
+import type { ChannelToWorker, Intent } from '../../protocol/commands.ts'
 import { isOfEndedProcess, releaseBackups } from '../shared/backups.ts'
+import { listenersOn } from '../shared/listeners.ts'
 import { removeEntry } from '../shared/tree.ts'
 import { commandScratch } from '../../util/paths.ts'
 import { RunningCommandJob } from './command-job.ts'
@@ -93,6 +94,8 @@ export class CommandService {
         onChange: (channel, link) => this.#jobs.forEach(({ job }) => job.syncWorker(channel, link)),
         onMessage: (channel, message, payload) => {
           if (message.type === 'orphaned') this.#closeIfOver(channel, message.jobId)
+          else if (message.type === 'intent' && reachesNobody(message.intent))
+            channel.send({ type: 'permit', jobId: message.jobId, seq: message.seq, id: message.id })
           else this.#jobs.get(message.jobId)?.job.handle(channel, message, payload)
         }
       }
@@ -295,4 +298,9 @@ export class CommandService {
   #inBackground(work: Promise<void>): void {
     work.catch((err: unknown) => this.#io.log.error({ err }, 'maintenance of command jobs failed'))
   }
+}
+
+/** Whether a connection to `localhost` finds a server on neither machine, and so has no effect. Only Linux tells. */
+function reachesNobody(intent: Intent): boolean {
+  return 'unusedPort' in intent && process.platform === 'linux' && listenersOn(intent.unusedPort).length === 0
 }

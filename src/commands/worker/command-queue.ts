@@ -143,7 +143,7 @@ export class CommandQueue {
     await Promise.all([...this.#lanes.values()].map(async ({ working }) => await working))
   }
 
-  /** Starts no more commands, and gives back those that can start again elsewhere. Resolves when the rest have ended. */
+  /** Starts no more commands, and gives back those that are not pinned. Resolves when the rest have ended. */
   async drain(): Promise<void> {
     this.#isDraining = true
     for (const { slot, task, abort } of this.#lanes.values())

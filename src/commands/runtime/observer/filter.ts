@@ -4,7 +4,7 @@ import { AUDIT_ARCH, type SyscallName, SYSCALLS } from '../syscalls.ts'
 
 /**
  * The launcher and the observer are under the filter too, and must not wait for themselves. They mark their own calls
- * with a bit that `open` and the calls with a directory descriptor ignore, and with an unusual size for the structure of `openat2`.
+ * with a bit that `open` and the `*at` calls ignore, and with an unusual size for the structure of `openat2`.
  */
 export const OBSERVER_CONSTANTS = { own_open: 0x4000_0000, own_how_bytes: 184, no_follow: constants.O_NOFOLLOW }
 
