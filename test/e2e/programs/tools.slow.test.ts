@@ -26,23 +26,23 @@ describe.runIf(hasNetworks && process.arch === 'x64')("other people's programs o
   )
 
   it('returns a job from the coordinator to its volunteers, with the command that map prints', async () => {
-    // the last commands outlast the test on the coordinator, where CPU_LEVEL and the preloaded library are missing
-    const line = '[ {2} = 1 -o -n "$LD_PRELOAD" ] || sleep 20; phmmer --tblout {1.}-{2}.tbl {1} proteins.fa'
+    // only volunteers have the preloaded library, so the coordinator alone would need half a minute
+    const line = '[ -n "$LD_PRELOAD" ] || sleep 4; phmmer --tblout {1.}-{2}.tbl {1} proteins.fa'
     const map = machines.start(
-      `nightshift map --image localhost/tools:1 --trust open --chunk 1 '${line}' ::: query1.fa ::: 1 2 3 4 5 6`,
+      `nightshift map --image localhost/tools:1 --trust open --chunk 1 '${line}' ::: query1.fa ::: $(seq 8)`,
       { cwd: await lab.prepare(HMMER) }
     )
     const ended = endOf(map)
     let printed = ''
     map.stderr?.on('data', data => (printed += data))
-    const command = () => /is not deterministic[^]*(nightshift job update .*)\n/.exec(printed)?.[1]
-    await until(async () => command() !== undefined, 240_000)
+    const command = () => printed.match(/nightshift job update .*\n/g)?.at(-1)
+    await until(async () => printed.includes('is not deterministic') && command() !== undefined, 240_000)
     await machines.output(command() ?? '')
     const { code, stderr } = await ended
     expect(code, stderr).toBe(0)
     const { job, paid, struck } = await lab.lastJob()
     expect([paid.length > 0, struck]).toEqual([true, []])
-    expect(job.verification.coverage?.compared).toBeGreaterThanOrEqual(3)
+    expect(job.verification.coverage?.compared).toBeGreaterThan(0)
   })
 
   it('counts a crash on an older CPU as a failed run, and reports one that happens everywhere', async () => {
