@@ -31,6 +31,7 @@ function project(
       name,
       include: testsIn(dirs),
       exclude: [...exclude, ...longerTiers, ...passed],
+      globalSetup: 'test/support/build.ts',
       setupFiles: SETUP,
       isolate: false,
       restoreMocks: true,
@@ -44,7 +45,6 @@ function project(
 
 export default defineConfig({
   test: {
-    globalSetup: 'test/support/build.ts',
     reporters: ['default', ...(SLOW ? [failureReporter] : []), ...recorders],
     passWithNoTests: passed.length > 0,
     // passing tests are listed only above this
@@ -52,7 +52,7 @@ export default defineConfig({
     // many tests wait for processes and timers, so two cores need more than two workers
     maxWorkers: Math.max(4, availableParallelism()),
     projects: [
-      project('unit', UNIT),
+      project('unit', UNIT, { globalSetup: 'test/support/generate.ts' }),
       project('integration', ['*'], { exclude: testsIn([...UNIT, 'e2e', 'buckets', 'containers']) }),
       project('e2e', ['e2e']),
       project('buckets', ['buckets']),

@@ -12,6 +12,9 @@ import { makeImage } from '../containers/support/image.ts'
 import { simulatedJob } from '../simulation/jobs.ts'
 import { SimulatedNetwork } from '../simulation/network.ts'
 import { Bench } from './support.ts'
+import buildWhenChanged from '../support/build.ts'
+
+buildWhenChanged()
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 

@@ -5,6 +5,9 @@ import { deadline } from '../../src/util/deadline.ts'
 import { noSpace } from '../../src/fs/disk-reserve.ts'
 import { simulatedJob } from '../simulation/jobs.ts'
 import { Bench } from './support.ts'
+import buildWhenChanged from '../support/build.ts'
+
+buildWhenChanged()
 
 const side = Array(1000).fill(0)
 

@@ -3,6 +3,9 @@ import { JobAccess } from '../../src/coordinator/access/jobs.ts'
 import { REMOVED } from '../../src/coordinator/tables.ts'
 import { Bench } from '../coordinator/support.ts'
 import { simulatedJob } from '../simulation/jobs.ts'
+import buildWhenChanged from '../support/build.ts'
+
+buildWhenChanged()
 
 const ID = `j-${'a'.repeat(16)}`
 

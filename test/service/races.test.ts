@@ -27,6 +27,9 @@ import { openPlainStore } from '../support/plain-store.ts'
 import { Bench } from '../coordinator/support.ts'
 import { simulatedJob } from '../simulation/jobs.ts'
 import { folder } from '../support/folder.ts'
+import buildWhenChanged from '../support/build.ts'
+
+buildWhenChanged()
 
 const member = (id: string): User => ({ id, name: id, email: '', role: 'member', createdAt: 0 })
 /** Grants every user access to all content. */

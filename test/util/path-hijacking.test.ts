@@ -3,6 +3,9 @@ import { chmodSync, readdirSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { expect, test } from 'vitest'
 import { folder } from '../support/folder.ts'
+import buildWhenChanged from '../support/build.ts'
+
+buildWhenChanged()
 
 test.runIf(process.platform === 'linux')('runs no program from the working directory when PATH is unset', async () => {
   const [ran, doomed] = [await folder(), await folder({ file: '' })]

@@ -2,6 +2,9 @@ import { expect, it, onTestFinished } from 'vitest'
 import { resolveJobRequest } from '../../../src/coordinator/io/submit.ts'
 import { simulatedJob } from '../../simulation/jobs.ts'
 import { Bench } from '../support.ts'
+import buildWhenChanged from '../../support/build.ts'
+
+buildWhenChanged()
 
 it('rejects jobs for a block with a missing file until it is pushed again', async () => {
   const bench = await Bench.open()

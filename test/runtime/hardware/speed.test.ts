@@ -1,5 +1,8 @@
 import { describe, expect, it } from 'vitest'
 import { measureSpeed, scoreOf, speedKey } from '../../../src/runtime/hardware/speed.ts'
+import buildWhenChanged from '../../support/build.ts'
+
+buildWhenChanged()
 
 describe('the speed of a core', () => {
   it('is measured in an abortable subprocess', async () => {

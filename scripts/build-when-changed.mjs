@@ -1,0 +1,43 @@
+// Builds dist/ unless it is newer than everything that a build reads. With "--proto" it only generates the message
+// types, which is all that unit tests need.
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { readdirSync, statSync } from 'node:fs'
+import { join } from 'node:path'
+import { lock } from 'proper-lockfile'
+
+const GENERATED = /^src.protocol.(control|blob)\.ts$/
+
+/** @param {string} path */
+function changedAt(path) {
+  return statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? 0
+}
+
+/**
+ * @param {string} script of package.json
+ * @param {string} output the last file that it writes
+ * @param {string[]} inputs
+ */
+async function runIfStale(script, output, inputs) {
+  const builtAt = changedAt(output)
+  if (!inputs.some(path => changedAt(path) > builtAt)) return
+  const [code] = await once(spawn('npm', ['run', '--silent', script], { stdio: 'inherit' }), 'exit')
+  process.exitCode = code ?? 1
+}
+
+// several test files may ask at once
+const unlock = await lock('node_modules/.build', {
+  realpath: false,
+  stale: 30_000,
+  retries: { forever: true, maxTimeout: 1000 }
+})
+if (process.argv.includes('--proto')) {
+  await runIfStale('proto', 'src/protocol/blob.ts', ['src/protocol/control.proto', 'src/protocol/blob.proto'])
+} else {
+  // directories count too, since only they show that a file was removed
+  const sources = readdirSync('src', { recursive: true, encoding: 'utf8' }).map(name => join('src', name))
+  const scripts = ['build', 'code-cache', 'dashboard', 'notices'].map(name => `scripts/${name}.mjs`)
+  const inputs = ['package.json', 'package-lock.json', ...scripts, ...sources.filter(path => !GENERATED.test(path))]
+  await runIfStale('build', 'dist/licenses.txt', inputs)
+}
+await unlock()
