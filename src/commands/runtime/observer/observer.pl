@@ -160,7 +160,8 @@ sub note {
     return;
   }
   my $appends = $call =~ /^append/;
-  my @guards = $call eq 'read' || $appends || $locks{$path} || $path =~ $MODULE ? () : grep { is_held($_) } values %locks;
+  my $needs_no_lock = $call eq 'read' || $appends || $locks{$path} || $path =~ $MODULE;
+  my @guards = $needs_no_lock ? () : grep { is_held($_) } values %locks;
   $_->{has_changes} = 1 for @guards;
   return ($path, $type) if $call eq 'mkdir' || !$files{$path} && keys %files >= $MAX_FILES;
   my $file = $files{$path} //= {
@@ -185,7 +186,8 @@ sub on_open {
   # flock(1) opens its file in this way, and does not read it.
   return if !defined $flags || ($flags & ($O_WRONLY | $O_RDWR | $O_CREAT | $O_TRUNC)) == $O_CREAT && $flags & $O_NOCTTY;
   # touch(1) writes nothing, which is an empty append. tar opens its files with the same flags.
-  my $appends = !($flags & ($O_EXCL | $O_TRUNC)) && ($flags & $O_APPEND || $flags & $O_WRONLY && program($pid) eq 'touch');
+  my $appends =
+    !($flags & ($O_EXCL | $O_TRUNC)) && ($flags & $O_APPEND || $flags & $O_WRONLY && program($pid) eq 'touch');
   my $call =
       $flags & $O_TRUNC  ? 'replace'
     : $appends           ? ($flags & $O_RDWR ? 'append-read' : 'append')
