@@ -8,6 +8,11 @@ import { MIB } from './units.ts'
 export type BlockKind = 'app' | 'partitioner' | 'assembler'
 export const PLATFORMS = ['docker', 'wasm', 'python-wasm', 'host'] as const
 export type Platform = (typeof PLATFORMS)[number]
+
+export function hasShell(platform: Platform): boolean {
+  return platform === 'docker' || platform === 'host'
+}
+
 /** Who may get the chunks of a job. */
 export const TRUST_LEVELS = ['open', 'verified', 'private', 'local'] as const
 

@@ -1,6 +1,7 @@
 import { ignoredFileTest } from '../../data/compare/rules.ts'
 import { runComparator } from '../../data/compare/run-comparator.ts'
-import { type ComparedFile, hasShell, type ThroughSandbox } from '../../data/compare/through.ts'
+import { type ComparedFile, type ThroughSandbox } from '../../data/compare/through.ts'
+import { hasShell } from '../../model/block.ts'
 import type { FileRef } from '../../model/files.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { ResultsChecked } from '../events.ts'

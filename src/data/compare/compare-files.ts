@@ -10,7 +10,16 @@ import { compareMedia } from './media/media.ts'
 import { compareNpy, compareSafetensors } from './numbers/arrays.ts'
 import { compareDatedText } from './numbers/dated-text.ts'
 import { compareParquet } from './numbers/parquet.ts'
-import { type Both, both, type FilePair, Mismatch, MissingTool, type Reader, type Reporter, SILENT } from './pair.ts'
+import {
+  type Both,
+  both,
+  type FilePair,
+  Mismatch,
+  MissingTool,
+  type FormatReader,
+  type Reporter,
+  SILENT
+} from './pair.ts'
 import { firstDifferingByte, Malformed, Unsupported } from './region.ts'
 import { ruleFinder } from './rules.ts'
 import { withFiles } from './scratch.ts'
@@ -37,7 +46,7 @@ export async function compareFiles(
   return comparison
 }
 
-async function comparePair(pair: Omit<FilePair, 'compareMember'>, depth: number, chosen?: Reader): Promise<void> {
+async function comparePair(pair: Omit<FilePair, 'compareMember'>, depth: number, chosen?: FormatReader): Promise<void> {
   const { name, regions, report } = pair
   const offset = firstDifferingByte(...regions)
   if (offset === undefined) return
@@ -78,7 +87,11 @@ function isMalformed(error: unknown): error is Error {
 }
 
 /** Readers take both files in step, so comparing one with itself shows whether an error was its own. */
-async function isUnreadable(reader: Reader, pair: Omit<FilePair, 'compareMember'>, side: 0 | 1): Promise<boolean> {
+async function isUnreadable(
+  reader: FormatReader,
+  pair: Omit<FilePair, 'compareMember'>,
+  side: 0 | 1
+): Promise<boolean> {
   const region = pair.regions[side]
   try {
     await reader({ ...pair, ...SILENT, regions: [region, region], compareMember: async () => undefined })
@@ -111,7 +124,7 @@ function within(member: string, { report, accept, skip, measure }: Reporter): Re
 }
 
 /** Formats are recognized by content, since an app may give its files any name. */
-function readerOf(name: string, head: string): Reader | undefined {
+function readerOf(name: string, head: string): FormatReader | undefined {
   const isBinary = /[\0-\x07\x0e-\x1a]/.test(head)
   // a long FITS header looks like text
   if (!isBinary) return throughFormatOf(name, head) === 'fits' ? undefined : compareDatedText

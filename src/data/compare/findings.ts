@@ -15,13 +15,19 @@ import { looser } from '../../model/proposed-rules.ts'
 import type { MeasuredColumn, Reporter } from './pair.ts'
 
 /** Makes a text from an untrusted file short, and unable to start an escape sequence in a terminal. */
-export function cut(text: string): string {
+export function clipText(text: string): string {
   return text.slice(0, MAX_DIFFERENCE_CHARS).replaceAll('\x1b', '\\x1b').slice(0, MAX_DIFFERENCE_CHARS).toWellFormed()
 }
 
 function withShortTexts<T extends AcceptedDifference | Difference>(difference: T): T {
   const { file, place, expected, actual } = difference
-  return { ...difference, file: cut(file), place: cut(place), expected: cut(expected), actual: cut(actual) }
+  return {
+    ...difference,
+    file: clipText(file),
+    place: clipText(place),
+    expected: clipText(expected),
+    actual: clipText(actual)
+  }
 }
 
 function largestFirst(a: Difference, b: Difference): number {
@@ -76,11 +82,11 @@ export class FileFindings implements Reporter {
   }
 
   readonly skip: Reporter['skip'] = part => {
-    if (this.#unverified.size < MAX_REPORTED_FILES) this.#unverified.add(cut(`${this.#file}: ${part}`))
+    if (this.#unverified.size < MAX_REPORTED_FILES) this.#unverified.add(clipText(`${this.#file}: ${part}`))
   }
 
   readonly measure: Reporter['measure'] = column => {
-    const isNameable = column.name === cut(column.name ?? '') && this.#columns.size < MAX_MEASURED_COLUMNS
+    const isNameable = column.name === clipText(column.name ?? '') && this.#columns.size < MAX_MEASURED_COLUMNS
     const name = isNameable ? column.name : undefined
     const known = this.#columns.get(name) ?? column
     const closeness = known.closeness && column.closeness && looser(known.closeness, column.closeness)

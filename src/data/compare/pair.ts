@@ -37,7 +37,7 @@ export interface Reporter {
 const discard = (): void => undefined
 export const SILENT: Reporter = { report: discard, accept: discard, skip: discard, measure: discard }
 
-export type Reader = (pair: FilePair) => Promise<void>
+export type FormatReader = (pair: FilePair) => Promise<void>
 
 /** Two versions of one file or archive member. */
 export interface FilePair extends Reporter {
@@ -49,7 +49,7 @@ export interface FilePair extends Reporter {
   /** the job allows no difference, so the default rule would already be a remedy */
   readonly demandsIdentity: boolean
   /** Compares a member, by default by its own format. The only member of a gzip file has an empty name. */
-  readonly compareMember: (name: string, regions: Both<Region>, reader?: Reader) => Promise<void>
+  readonly compareMember: (name: string, regions: Both<Region>, reader?: FormatReader) => Promise<void>
 }
 
 /**

@@ -1,10 +1,9 @@
 import { Value } from '@sinclair/typebox/value'
 import { posix } from 'node:path'
 import { pathPattern } from '../../fs/path-pattern.ts'
-import type { Manifest } from '../../model/block.ts'
+import { hasShell, type Manifest } from '../../model/block.ts'
 import { type CompareRule, CompareRulesSchema, type CompareSettings } from '../../model/comparison.ts'
 import { asNightshiftError, errorMessage, NightshiftError } from '../../model/errors.ts'
-import { hasShell } from './through.ts'
 import { type ComparedSpec, compareRulesOf, compareSettingsOf, ignoresFiles } from '../../model/job-comparison.ts'
 
 /**

@@ -11,7 +11,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import type { Executor, InputFile, Limits } from '../../model/task.ts'
 import { MIB } from '../../model/units.ts'
 import { isPartInstalled, PROGRAM_ENTRY, programBundle } from '../engines/optional-dependencies.ts'
-import { cut, joined } from './findings.ts'
+import { clipText, joined } from './findings.ts'
 import { ruleFinder } from './rules.ts'
 import { type ComparedFile, printThrough, type ThroughSandbox } from './through.ts'
 
@@ -60,7 +60,7 @@ export async function runComparator(
     [...direct, ...first.filter(stillDiffers)],
     [...direct.map(counterpart), ...second.filter(stillDiffers)]
   )
-  const unverified = first.map(({ path }) => cut(`${path}: what "through" does not print`))
+  const unverified = first.map(({ path }) => clipText(`${path}: what "through" does not print`))
   return joined(compared, { ...listOf([...failures]), unverified })
 }
 
@@ -78,7 +78,7 @@ async function compareContent(
   const withoutFiles = await runProgram(run, [], [])
   if (typeof withoutFiles === 'string') throw new NightshiftError('NS_E_PLATFORM', withoutFiles)
   // either file, or a slow coordinator, may have exceeded a limit: they are not equal, but that proves nothing
-  const place = cut(`the comparator gave up: ${answer}`)
+  const place = clipText(`the comparator gave up: ${answer}`)
   return listOf([{ severity: 'uncertain', file: '', place, expected: '', actual: '' }])
 }
 
@@ -88,7 +88,7 @@ function listOf(differences: Difference[]): Comparison {
 
 function absence(path: string, isInBaseline: boolean): Difference {
   const [expected, actual] = isInBaseline ? ['a file', 'no file'] : ['no file', 'a file']
-  return { severity: 'different', file: cut(path), place: '', expected, actual }
+  return { severity: 'different', file: clipText(path), place: '', expected, actual }
 }
 
 /** Returns the reason if the program gave no answer. */

@@ -1,11 +1,10 @@
 import { createHash } from 'node:crypto'
-import type { Platform } from '../../model/block.ts'
 import type { Difference } from '../../model/comparison.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import type { InputFile, OutputFile, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
 import { quoted } from '../../util/shell-line.ts'
-import { cut } from './findings.ts'
+import { clipText } from './findings.ts'
 
 // A rule's `through` command prints a file in a form that the comparator reads. It runs in the app's sandbox.
 
@@ -29,10 +28,6 @@ const SCRIPT = Buffer.from(`print_file() {
 }
 . "$THROUGH_DIR/commands.sh"
 `)
-
-export function hasShell(platform: Platform): boolean {
-  return platform === 'docker' || platform === 'host'
-}
 
 /** The commands read untrusted files, so they get neither the network nor a GPU that the app may have. */
 export function asThroughTask(task: Task): Task {
@@ -71,7 +66,7 @@ async function printAll(
     if (/^\d+$/.test(file.path)) return void outputs.set(file.path, await sandbox.keep(file))
     let tail = Buffer.alloc(0)
     for await (const bytes of file.data) tail = Buffer.concat([tail, bytes]).subarray(-MAX_ERROR_BYTES)
-    notes.set(file.path, cut(tail.toString().trim().split('\n').at(-1) ?? ''))
+    notes.set(file.path, clipText(tail.toString().trim().split('\n').at(-1) ?? ''))
   }
   const outcome = await sandbox.run(
     { RESULT_DIR: files, THROUGH_DIR: [{ path: 'commands.sh', size: content.length, content }] },
@@ -116,8 +111,8 @@ export async function printThrough(
     }
     const unreadable = typeof a !== 'string' ? 'actual' : typeof b === 'string' ? 'both' : 'expected'
     const which = { expected: 'the first file', actual: 'the second file', both: 'both files' }[unreadable]
-    const place = cut(`"through" failed on ${which}: ${[a, b].find(it => typeof it === 'string') ?? ''}`)
-    printed.failures.push({ severity: 'uncertain', file: cut(path), place, expected: '', actual: '', unreadable })
+    const place = clipText(`"through" failed on ${which}: ${[a, b].find(it => typeof it === 'string') ?? ''}`)
+    printed.failures.push({ severity: 'uncertain', file: clipText(path), place, expected: '', actual: '', unreadable })
   }
   return printed
 }

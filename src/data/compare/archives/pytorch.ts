@@ -1,7 +1,7 @@
 import { MIB } from '../../../model/units.ts'
 import { compareStorage } from '../numbers/arrays.ts'
 import { compareNumbers } from '../numbers/tolerance.ts'
-import { both, type FilePair, type Reader } from '../pair.ts'
+import { both, type FilePair, type FormatReader } from '../pair.ts'
 import { type Region, Unsupported } from '../region.ts'
 
 // A file of torch.save is a zip with a pickle, and a member of raw numbers for each tensor. Nothing is unpickled: the
@@ -76,8 +76,8 @@ const STORAGE_TYPES: Readonly<Record<string, readonly [kind: string, bytes: numb
 }
 
 /** The members of a checkpoint that need a reader of their own, by their path below the archive's only directory. */
-export function checkpointReaders(pickle: Region): (path: string) => Reader | undefined {
-  const readers = new Map<string, Reader>([
+export function checkpointReaders(pickle: Region): (path: string) => FormatReader | undefined {
+  const readers = new Map<string, FormatReader>([
     ['data.pkl', comparePickle],
     ['.data/serialization_id', compareSerializationId]
   ])
@@ -93,7 +93,7 @@ export function checkpointReaders(pickle: Region): (path: string) => Reader | un
   return path => readers.get(path) ?? (path.startsWith('data/') ? unknownStorage : undefined)
 }
 
-const unknownStorage: Reader = () => Promise.reject(new Unsupported())
+const unknownStorage: FormatReader = () => Promise.reject(new Unsupported())
 
 /** It is a hash of the other members. */
 async function compareSerializationId({ regions }: FilePair): Promise<void> {

@@ -3,7 +3,7 @@ import { promisify } from 'node:util'
 import { crc32, createInflateRaw } from 'node:zlib'
 import yauzl from 'yauzl'
 import { errorMessage } from '../../../model/errors.ts'
-import { both, type FilePair, type Reader, requireSame } from '../pair.ts'
+import { both, type FilePair, type FormatReader, requireSame } from '../pair.ts'
 import { READ_BLOCK_BYTES, expect, Malformed, type Region, Unsupported } from '../region.ts'
 import { withPaths, withUnpacked } from '../scratch.ts'
 import { inflate, MAX_MEMBERS, type Member, pairMembers } from './members.ts'
@@ -41,7 +41,7 @@ export async function compareZip({ regions, compareMember, report }: FilePair): 
 function specialReaders(
   members: readonly ZipMember[],
   report: FilePair['report']
-): (name: string) => Reader | undefined {
+): (name: string) => FormatReader | undefined {
   const pickle = members.find(
     ({ name, entry }) => /^[^/]+\/data\.pkl$/.test(name) && entry.compressionMethod === STORED
   )
@@ -50,7 +50,7 @@ function specialReaders(
     return name => readerOf(name.slice(name.indexOf('/') + 1))
   }
   if (!members.some(({ name }) => name === 'xl/workbook.xml')) return () => undefined
-  const reportDates: Reader = async ({ name }) =>
+  const reportDates: FormatReader = async ({ name }) =>
     report({ severity: 'uncertain', place: `its dates in ${name} differ`, expected: '', actual: '', format: 'xlsx' })
   return name => (name === 'docProps/core.xml' ? reportDates : undefined)
 }

@@ -1,7 +1,7 @@
 import { type Both, both } from '../pair.ts'
 import { Unsupported } from '../region.ts'
 import { type Decoding, readBoth, type StreamFacts } from './ffmpeg.ts'
-import { type Samples, showSample, type StreamDifference, WorstRegion } from './worst-region.ts'
+import { type MediaSamples, showSample, type StreamDifference, WorstRegion } from './worst-region.ts'
 
 /** The side of a square region, in pixels. */
 export const REGION_PIXELS = { image: 8, video: 32 } as const
@@ -26,7 +26,7 @@ export class PictureComparison {
   }
 
   /** @param top the band's first row */
-  add(band: Both<Samples>, plane: number, width: number, top: number, placeOf: (at: number) => string): void {
+  add(band: Both<MediaSamples>, plane: number, width: number, top: number, placeOf: (at: number) => string): void {
     const squares = (this.#squares[plane] ??= new Int8Array(width))
     const isSame = band[0].BYTES_PER_ELEMENT === 1 && Buffer.compare(...(band as Both<Uint8Array>)) === 0
     this.#samples.all += band[0].length
@@ -36,7 +36,7 @@ export class PictureComparison {
     this.#growSquares(band, squares, placeOf)
   }
 
-  #growSquares([a, b]: Both<Samples>, squares: Int8Array, placeOf: (at: number) => string): void {
+  #growSquares([a, b]: Both<MediaSamples>, squares: Int8Array, placeOf: (at: number) => string): void {
     for (let at = 0; at < a.length;)
       for (let x = 0, left = 0, diagonal = 0; x < squares.length; x++, at++) {
         const way = Math.sign((b[at] as number) - (a[at] as number))

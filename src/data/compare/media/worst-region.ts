@@ -1,6 +1,6 @@
 import { type Both, both, Mismatch } from '../pair.ts'
 
-export type Samples = Uint8Array | Uint16Array | Float64Array
+export type MediaSamples = Uint8Array | Uint16Array | Float64Array
 
 /** A region of two media, with the pair of samples that differs most. */
 export interface RegionDifference {
@@ -38,7 +38,7 @@ export class WorstRegion {
   }
 
   /** A region is `width` samples from `start`, repeated every `stride` to the end of the arrays. */
-  add([a, b]: Both<Samples>, start: number, width: number, stride: number, placeOf: (at: number) => string): void {
+  add([a, b]: Both<MediaSamples>, start: number, width: number, stride: number, placeOf: (at: number) => string): void {
     let [sum, count, largest, largestAt, peak] = [0, 0, 0, 0, this.#peak]
     for (let row = start; row < a.length; row += stride, count += width)
       for (let at = row; at < row + width; at++) {

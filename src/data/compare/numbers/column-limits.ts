@@ -1,5 +1,12 @@
 import { type Closeness, DEFAULT_TOLERANCE } from '../../../model/comparison.ts'
-import { CERTAINLY_WHOLE_BITS, type Column, EPSILON, isBeyondCancellation, medianOf, type Precision } from './survey.ts'
+import {
+  CERTAINLY_WHOLE_BITS,
+  type SurveyedColumn,
+  EPSILON,
+  isBeyondCancellation,
+  medianOf,
+  type Precision
+} from './survey.ts'
 
 // How far two numbers of a column may be apart. A tolerance is a share of their own magnitude, or of the median
 // magnitude of their column: cancellation leaves small elements with the rounding errors of large ones. Magnitudes are
@@ -35,7 +42,7 @@ function quantiles(pairs: readonly Weighted[], valueOf: (pair: Weighted) => numb
 }
 
 function pairsOf(
-  columns: readonly Column[],
+  columns: readonly SurveyedColumn[],
   sample: 'identical' | 'differing' | 'beyondLastDigit'
 ): readonly Weighted[] {
   return columns.flatMap(({ [sample]: { a, b, count } }) =>
@@ -49,7 +56,7 @@ export interface Magnitude {
   readonly fillValues: ReadonlySet<number>
 }
 
-export function commonMagnitude(columns: readonly Column[]): Magnitude {
+export function commonMagnitude(columns: readonly SurveyedColumn[]): Magnitude {
   const [identical, differing] = [pairsOf(columns, 'identical'), pairsOf(columns, 'differing')]
   const counts = new Map<number, number>()
   for (const { a, weight } of identical) counts.set(a, (counts.get(a) ?? 0) + weight)
@@ -63,7 +70,7 @@ export function commonMagnitude(columns: readonly Column[]): Magnitude {
 }
 
 export class ColumnLimits {
-  readonly column: Column
+  readonly column: SurveyedColumn
   readonly median: number
   /** The precision of the computation. Text and widened numbers do not state it, so it is the coarsest that fits. */
   readonly epsilon: number
@@ -75,7 +82,7 @@ export class ColumnLimits {
   /** the same without the largest, and without those that printing explains; 0 if none is left */
   readonly #otherNoise: number
 
-  constructor(column: Column, { median, fillValues }: Magnitude) {
+  constructor(column: SurveyedColumn, { median, fillValues }: Magnitude) {
     this.column = column
     this.median = median
     const printed = column.isPrinted && median > 0 ? Math.min(column.unitOf(median) / median, EPSILON.single) : 0

@@ -74,7 +74,7 @@ const MAX_EXTREMES = 50_000
 /** With this many fraction bits at zero, a column is not whole by chance. */
 export const CERTAINLY_WHOLE_BITS = 24
 
-export class Column {
+export class SurveyedColumn {
   /** of its stored type */
   readonly epsilon: number
   readonly histogram = new Uint32Array(BUCKETS)
@@ -193,7 +193,7 @@ function isWhole(value: number): boolean {
 }
 
 /** The lower edge of the bucket with the median magnitude. */
-export function medianOf(columns: readonly Column[]): number {
+export function medianOf(columns: readonly SurveyedColumn[]): number {
   let left = columns.reduce((sum, { count }) => sum + count, 0) / 2
   let bucket = 0
   for (; bucket < BUCKETS; bucket++) {
@@ -207,7 +207,7 @@ export function medianOf(columns: readonly Column[]): number {
 const [ONE_A, ONE_B] = [new Float64Array(1), new Float64Array(1)]
 
 export class Survey implements NumberSink {
-  readonly columns: Column[] = []
+  readonly columns: SurveyedColumn[] = []
   readonly #epsilonOf: (column: number) => number
   readonly #budget = { extremes: MAX_EXTREMES }
 
@@ -225,8 +225,8 @@ export class Survey implements NumberSink {
     this.#columnAt(index).addAll(as, bs, locate)
   }
 
-  #columnAt(index: number): Column {
-    return (this.columns[Math.min(index, MAX_COLUMNS)] ??= new Column(this.#epsilonOf(index), this.#budget))
+  #columnAt(index: number): SurveyedColumn {
+    return (this.columns[Math.min(index, MAX_COLUMNS)] ??= new SurveyedColumn(this.#epsilonOf(index), this.#budget))
   }
 
   get hasAllExtremes(): boolean {

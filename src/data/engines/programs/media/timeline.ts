@@ -6,7 +6,7 @@ import type { PacketTiming } from './packets.ts'
 export type VideoSpan = readonly [first: number, last: number]
 
 /** Matroska rounds timestamps to milliseconds. */
-export const EPSILON = 0.0006
+export const TIME_EPSILON = 0.0006
 
 export const frameTimes = (packets: readonly PacketTiming[]): readonly number[] =>
   packets
@@ -44,14 +44,14 @@ export function nearestAfter(candidates: readonly PacketTiming[], wanted: readon
   let next = 0
   return candidates.filter(({ pts }) => {
     const before = next
-    while ((wanted[next] ?? Infinity) <= pts + EPSILON) next++
+    while ((wanted[next] ?? Infinity) <= pts + TIME_EPSILON) next++
     return next > before
   })
 }
 
 /** The first frame of each interval but the first. */
 export function everyInterval(times: readonly number[], seconds: number): readonly number[] {
-  const interval = (time = times[0] ?? 0): number => Math.floor((time - (times[0] ?? 0) + EPSILON) / seconds)
+  const interval = (time = times[0] ?? 0): number => Math.floor((time - (times[0] ?? 0) + TIME_EPSILON) / seconds)
   return times.filter((time, i) => interval(time) > interval(times[i - 1]))
 }
 

@@ -9,7 +9,7 @@ import { indexedPackets } from './mp4-index.ts'
 import { type PacketTiming, scan } from './packets.ts'
 import {
   closedKeyFrames,
-  EPSILON,
+  TIME_EPSILON,
   everyInterval,
   frameTimes,
   isCopyable,
@@ -75,12 +75,12 @@ async function cutVideo(
       video = await encode(video, join(dir, 'timed'), [], 'it lacks timestamps or has several edits')
     const wanted = await choose(video)
     let cuts = nearestAfter(closedKeyFrames(video.packets), wanted)
-    if (isExact && !wanted.every((time, i) => Math.abs((cuts[i]?.pts ?? Infinity) - time) <= EPSILON)) {
+    if (isExact && !wanted.every((time, i) => Math.abs((cuts[i]?.pts ?? Infinity) - time) <= TIME_EPSILON)) {
       const { offset } = video
       video = await encode(video, join(dir, 'keyed'), wanted, 'not every cut falls on a key frame')
       cuts = nearestAfter(
         closedKeyFrames(video.packets),
-        wanted.map(time => time + offset - video.offset - EPSILON)
+        wanted.map(time => time + offset - video.offset - TIME_EPSILON)
       )
     } else if (2 * (cuts.length + 1) <= wanted.length)
       warn(
@@ -160,7 +160,7 @@ async function encode(source: Video, path: string, keys: readonly number[], why:
   const isH264 = /^yuvj?4(20|22|44)p(10le)?$/.test(pixels) && width % 2 === 0 && height % 2 === 0
   if (isH264) warn(`${source.name} is encoded again, with a small loss, because ${why}`)
   const video = { ...source.video, codec_name: isH264 ? 'h264' : 'ffv1' }
-  const times = keys.map(time => (time - EPSILON / 2).toFixed(4))
+  const times = keys.map(time => (time - TIME_EPSILON / 2).toFixed(4))
   const hasFpsMode = (await call('ffmpeg', ['-hide_banner', '-h', 'long'])).includes('-fps_mode')
   await ffmpeg(source, [
     ...['-copyts', '-i', local(source.path), ...copiedStreams(source), '-max_muxing_queue_size', '100000'],
