@@ -1,7 +1,7 @@
 // How a job compares results: by its app's manifest, with the job's own settings on top.
 import { type Determinism, type Manifest, resultCheckerOf, usesBuiltinComparator } from './block.ts'
 import { rulesForChunks, runsCommands, STDERR } from './command-results.ts'
-import { type CompareRules, type CompareSettings, DEFAULT_TOLERANCE } from './comparison.ts'
+import { type CompareRule, type CompareRules, type CompareSettings, DEFAULT_TOLERANCE } from './comparison.ts'
 import { NightshiftError } from './errors.ts'
 import type { JobSpec } from './job.ts'
 
@@ -38,12 +38,16 @@ export function compareSettingsOf(spec: ComparedSpec): CompareSettings {
   const { app, config, ignoresStderr = false } = spec
   const declared = compareRulesOf(app.manifest)
   const rules = { ...declared }
-  for (const [glob, rule] of Object.entries(config.compare ?? {})) rules[glob] = { ...declared[glob], ...rule }
+  for (const [glob, rule] of Object.entries(config.compare ?? {})) rules[glob] = merged(declared[glob] ?? {}, rule)
   if (ignoresStderr) rules[STDERR] = { ignore: true }
   return {
     rules: runsCommands(app.manifest) ? rulesForChunks(rules) : rules,
     tolerance: config.tolerance ?? (determinismOf(spec) === 'fuzzy' ? undefined : 0)
   }
+}
+
+function merged(declared: CompareRule, added: CompareRule): CompareRule {
+  return { ...declared, ...added, ...(declared.columns && { columns: { ...declared.columns, ...added.columns } }) }
 }
 
 /** True if some result files stay out of the output. A `map` delivers them, since it has no logs to put them in. */

@@ -14,6 +14,7 @@ import { globOf, proposedRule, widened } from '../../../model/proposed-rules.ts'
 import { jobEnded } from '../../../model/states.ts'
 import { quoted } from '../../../util/shell-line.ts'
 import type { DifferenceKind, JobRecord, Sighting } from '../../job-state.ts'
+import { hasShell } from '../../../model/block.ts'
 
 /** They are part of the job's record, which is rewritten often. */
 const MAX_KINDS = 24
@@ -116,6 +117,9 @@ function remedyFor(record: JobRecord, kinds: readonly DifferenceKind[]): string 
     const rule = needed.reduce((all: CompareRule, { rule: one = {} }) => widened(all, one), rules[kind.glob] ?? {})
     if (Object.keys(rule).length > 0 || kind.missing !== undefined) rules[kind.glob] = rule
   }
+  const canRunCommands = hasShell(record.spec.app.manifest.platform)
+  if (!canRunCommands && (unexplained.length > 0 || Object.values(rules).some(({ through }) => through !== undefined)))
+    return 'Keep times and unseeded random numbers out of the results, or give the app a "comparator" script'
   const varying = unexplained.find(({ isRepeat }) => isRepeat)
   if (varying !== undefined || (unexplained.length > 0 && determinismOf(record.spec) === 'class'))
     return (
