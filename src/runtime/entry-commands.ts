@@ -57,7 +57,10 @@ export function ignoredShebang(entrypoint: string, head: string): string | undef
   const programs = isShellScript(entrypoint) ? undefined : INTERPRETERS[extname(entrypoint).toLowerCase()]
   const line = shebangOf(head).join(' ')
   if (programs === undefined || line === '' || programs.includes(line)) return undefined
-  return `${entrypoint} runs with the ${programs[0]} of PATH, not with the ${line} of its #! line; that line counts in a script without this extension`
+  return (
+    `${entrypoint} runs with the ${programs[0]} of PATH, not with the ${line} of its #! line; ` +
+    'that line counts in a script without this extension'
+  )
 }
 
 /** Warns in the task's log before `sh` stands in for the script's interpreter, since it can give other results. */

@@ -104,7 +104,7 @@ export function workerStatus(state: WorkerState, now: number, commands: readonly
     ...(owner.rules === undefined ? {} : { rules: owner.rules }),
     platforms: state.offered.platforms,
     ...(containersRefused === undefined ? {} : { containersRefused }),
-    ...(unenforced === undefined ? {} : { containersUnenforced: unenforced }),
+    ...(unenforced === undefined || containersRefused !== undefined ? {} : { containersUnenforced: unenforced }),
     ...(gpusRefused === undefined ? {} : { gpusRefused }),
     machine: state.machine,
     freeFor: freeForMs(state, now),

@@ -59,11 +59,13 @@ function ofSettings(raw: RawSettings): readonly Note[] {
   return [
     Array.isArray(Entrypoint) &&
       Entrypoint.length > 0 &&
-      `the ENTRYPOINT ${short(Entrypoint.join(' '))} does not run; call it from the app's script if it sets anything up`,
+      `the ENTRYPOINT ${short(Entrypoint.join(' '))} does not run; ` +
+        "call it from the app's script if it sets anything up",
     hasWorkdir &&
       (workdir === undefined
         ? `apps start in ${APP_DIR}, not in the WORKDIR ${short(WorkingDir)}`
-        : `an app starts in the WORKDIR ${short(workdir)} only if its script is the only file in ${APP_DIR}; otherwise it starts there`),
+        : `an app starts in the WORKDIR ${short(workdir)} only if its script is the only file in ${APP_DIR}, ` +
+          `and otherwise in ${APP_DIR}`),
     changed.length > 0 && `the ENV of ${short(changed.join(', '))} is left out or shortened`,
     ignored.length > 0 && `the VOLUME ${short(ignored.join(', '))} is ignored, since apps have their own mounts there`
   ]

@@ -182,7 +182,9 @@ export class RegistryClient {
     }
     if (status === 429)
       return new RateLimited('NS_E_UNREACHABLE', `the registry ${this.#host} limits the rate of pulls (429)`, {
-        remedy: `try again later; a login often raises the limit: as the coordinator's owner, run "docker login ${this.#host}" on its machine`
+        remedy:
+          'try again later; a login often raises the limit: ' +
+          `as the coordinator's owner, run "docker login ${this.#host}" on its machine`
       })
     if (status === 404)
       return new NightshiftError('NS_E_IMAGE', `the registry ${this.#host} has no ${path}`, {

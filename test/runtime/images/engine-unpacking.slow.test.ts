@@ -2,6 +2,7 @@ import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { setImmediate } from 'node:timers/promises'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { SETUP_LABEL } from '../../../src/runtime/containers/engine-archive.ts'
 import { EngineImageStore } from '../../../src/runtime/containers/engine-image-store.ts'
 import type { ContainerEngine } from '../../../src/runtime/containers/engine.ts'
 import { TaskImages } from '../../../src/runtime/containers/task-images.ts'
@@ -19,12 +20,13 @@ async function openEngine() {
   const tag = `localhost/nightshift/image:${key}`
   const loads: { archive: string; answer: (text: string) => void }[] = []
   const engine = { hasName: false, answersAtOnce: false, loads, endedEarly: 0 }
+  const Config = { Labels: { [SETUP_LABEL]: '{"volumes":[]}' } }
   const api = {
     listImages: () => Promise.resolve([]),
     getImage: (name: string) => ({
       inspect: () => {
         const isFound = engine.hasName && [tag, `sha256:${ID}`].includes(name)
-        return isFound ? Promise.resolve({ Id: `sha256:${ID}`, RepoTags: [tag] }) : Promise.reject(NOT_FOUND)
+        return isFound ? Promise.resolve({ Id: `sha256:${ID}`, RepoTags: [tag], Config }) : Promise.reject(NOT_FOUND)
       },
       remove: () => Promise.resolve((engine.hasName = false))
     }),

@@ -7,7 +7,7 @@ import type { CommandRequest, FilledCommand } from '../types.ts'
 import { imageOf } from './manifest.ts'
 
 const TAIL_BYTES = 4096
-/** Relative, and without dotfiles: an untrusted worker chooses the text, and must not talk the user into sending those. */
+/** Relative, and without dotfiles: an untrusted worker chooses the text, and must not get those sent. */
 const FILE_NAME = /^(\.\/)?([\w+-][\w.+-]*\/)*[\w+-][\w.+-]*$/
 const NOT_FOUND =
   /no such file|not found|not exist|(could not|cannot|can't|couldn't|unable to|failed to) (open|read|find|load)/i
@@ -29,7 +29,10 @@ export async function failureAdvice<C extends FilledCommand>(
       word => FILE_NAME.test(word) && !sent.has(resolve(cwd, word)) && tryStat(resolve(cwd, word))?.isFile() === true
     )
   if (missed !== undefined)
-    return `a command could not find ${missed}: isolated commands get only the files that their line names. If it needs that file, add --basefile ${quoted(missed)}`
+    return (
+      `a command could not find ${missed}: isolated commands get only the files that their line names. ` +
+      `If it needs that file, add --basefile ${quoted(missed)}`
+    )
   const dir = imageOf(request)?.recipeDir
   return dir === undefined ? undefined : installAdvice(await readRecipe(dir).catch(() => undefined))
 }

@@ -12,8 +12,8 @@ import { giveUpChunk } from './strikes.ts'
 // A mistake in a job, such as a timeout that is too short, fails every run, and failed runs are not paid. So when the
 // first chunks fail alike, only they are retried, and the retries of the others are deferred until one succeeds.
 //
-// Untrusted workers can fake failures, but that only changes the order of the retries. Deferred chunks are given up only
-// after the first ones have failed by the usual rules, and only if that has already decided the job's outcome.
+// Untrusted workers can fake failures, but that only changes the order of the retries. Deferred chunks are given up
+// only after the first ones have failed by the usual rules, and only if that has already decided the job's outcome.
 
 /** How many chunks keep all their retries. */
 const FIRST_CHUNKS = 3

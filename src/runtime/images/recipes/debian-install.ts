@@ -87,7 +87,9 @@ async function requireTools(): Promise<void> {
     const lines = (await readFile(file, 'utf8').catch(() => '')).split('\n')
     if (!lines.some(line => line.startsWith(`${username}:`)))
       throw new NightshiftError('NS_E_IMAGE', `"install": "full" needs a range of ids for ${username} in ${file}`, {
-        remedy: `run "sudo usermod --add-subuids 1000000-1065535 --add-subgids 1000000-1065535 ${username}", with a range that nobody else has there`
+        remedy:
+          `run "sudo usermod --add-subuids 1000000-1065535 --add-subgids 1000000-1065535 ${username}", ` +
+          'with a range that nobody else has there'
       })
   }
 }
