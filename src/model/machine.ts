@@ -227,7 +227,7 @@ interface NumericTraits {
   /** CPU vendor and feature level, or else its model */
   readonly cpu: string
   readonly gpus: readonly Gpu[]
-  /** versions by platform; none for containers, whose image decides */
+  /** versions by platform; for containers, that of the rules by which an image is run */
   readonly interpreters: Readonly<Record<string, string>>
 }
 

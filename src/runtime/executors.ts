@@ -118,13 +118,18 @@ export async function closeExecutors(executors: ReadonlyMap<string, Executor>): 
   await Promise.allSettled([...executors.values()].map(async executor => await executor.close()))
 }
 
+/**
+ * Increase it when an image can give another result than before, such as with the content of a volume. Workers of
+ * different revisions are then in different numeric classes, and cause each other no strike.
+ */
+const CONTAINER_REVISION = '2'
+
 /** Versions of what runs the apps, by platform. */
 export function interpreterVersions(): Readonly<Record<string, string>> {
-  return Object.fromEntries(
-    Object.entries(PLATFORMS).flatMap(([platform, { version }]) =>
-      version === undefined ? [] : [[platform, version()]]
-    )
+  const embedded = Object.entries(PLATFORMS).flatMap(([platform, { version }]): [string, string][] =>
+    version === undefined ? [] : [[platform, version()]]
   )
+  return { ...Object.fromEntries(embedded), docker: CONTAINER_REVISION }
 }
 
 function nodeVersion(): string {

@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { cpuLevel } from '../../src/runtime/hardware/hardware.ts'
 import { classFor, numericClassOf } from '../../src/model/machine.ts'
+import { interpreterVersions } from '../../src/runtime/executors.ts'
 
 const V2 = 'fpu sse2 cx16 lahf_lm popcnt sse4_1 sse4_2 ssse3'
 const V3 = `${V2} abm avx avx2 bmi1 bmi2 f16c fma movbe`
@@ -47,6 +48,10 @@ describe('a numeric class', () => {
         false
       )
     ).not.toBe(classFor(base, 'python-wasm', false))
+    // workers up to 0.5 run an image by other rules
+    expect(classFor(numericClassOf({ ...MACHINE, interpreters: interpreterVersions() }), 'docker', false)).not.toBe(
+      classFor(base, 'docker', false)
+    )
     expect(classFor(numericClassOf({ ...MACHINE, cpu: 'AuthenticAMD v3' }), 'docker', false)).not.toBe(
       classFor(base, 'docker', false)
     )
