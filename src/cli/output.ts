@@ -130,8 +130,8 @@ const USAGE_ERRORS: readonly ErrorCode[] = [
 ]
 
 /**
- * Escapes control characters except the colour codes this program uses, if it does. With other codes, untrusted text could conceal
- * part of a command that the user copies.
+ * Escapes control characters except the colour codes this program uses, if it does. With other codes, untrusted text
+ * could conceal part of a command that the user copies.
  */
 export function printable(text: string): string {
   if (!colours.isColorSupported) return escapeControls(text)

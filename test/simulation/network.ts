@@ -27,7 +27,7 @@ import { finishWorkerTurn, handleWorkerEvent } from '../../src/worker/worker.ts'
 import { namedSigner } from '../support/signer.ts'
 import { SimulatedEventQueue } from './agenda.ts'
 import { checkBooks } from './channels.ts'
-import { inputsOf, paidRead, RAN_IN_CONTAINER, taskRef } from './jobs.ts'
+import { inputsOf, paidRead, taskRef } from './jobs.ts'
 import { SeededRandom } from './random.ts'
 import { failure, fileOf, Slots, success, taskMsOf, type WorkerBehaviour } from './simulated-worker.ts'
 import { judgeResults, type ResultKind } from './verdicts.ts'
@@ -410,8 +410,7 @@ export class SimulatedNetwork {
       resultHash({ exitCode: 0, files }),
       behaviour.garbles === true ? 'unreadable' : !lie ? 'right' : behaviour.missesNarrowly === true ? 'near' : 'wrong'
     )
-    const result = success(files, behaviour.claimsMs ?? taskMsOf(behaviour, jobId), this.random.bytes(32))
-    return behaviour.platform === 'docker' && result.ok ? { ...result, ran: RAN_IN_CONTAINER } : result
+    return success(files, behaviour.claimsMs ?? taskMsOf(behaviour, jobId), this.random.bytes(32), behaviour.platform)
   }
 
   /** Delivers after a random delay, in order per direction, as one TCP stream does. */

@@ -1,5 +1,5 @@
 import { type FileRef, resultHash } from '../../src/model/files.ts'
-import { RAN } from './jobs.ts'
+import { RAN, RAN_IN_CONTAINER } from './jobs.ts'
 import { createHash } from 'node:crypto'
 import type { TaskResult } from '../../src/worker/state.ts'
 
@@ -111,12 +111,12 @@ export function fileOf(chunk: number, lie: boolean, who: string) {
   }
 }
 
-export function success(files: readonly FileRef[], taskMs: number, nonce: Uint8Array): TaskResult {
+export function success(files: readonly FileRef[], taskMs: number, nonce: Uint8Array, platform = 'wasm'): TaskResult {
   return {
     ok: true,
     value: resultHash({ exitCode: 0, files }),
     files,
-    ran: RAN,
+    ran: platform === 'docker' ? RAN_IN_CONTAINER : RAN,
     usage: { wallMs: taskMs, cpuMs: taskMs, peakMemoryBytes: 0 },
     nonce: Buffer.from(nonce).toString('hex')
   }

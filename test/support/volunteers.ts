@@ -22,8 +22,9 @@ const CPU_KINDS = {
 export type CpuKind = keyof typeof CPU_KINDS
 type Volunteer = `host${number}`
 
-/** Gives containers an older CPU, for which R must leave SIGSEGV to older-cpu.c, and replaces the app's files by those in `dir`/forged. */
+/** Gives containers an older CPU, and replaces the app's files by those in `dir`/forged. */
 function bubblewrapWrapper(dir: string, kind: CpuKind): string {
+  // older-cpu.c needs SIGSEGV for itself
   const env = Object.entries({ LD_PRELOAD: '/extra/cpu.so', R_NO_SEGV_HANDLER: 1, ...CPU_KINDS[kind].env })
   return `#!/bin/bash
     shopt -s nullglob

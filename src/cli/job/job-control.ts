@@ -9,10 +9,11 @@ import { TERMINAL } from '../terminal.ts'
 import { type SettingOptions, settingsIn } from './job-options.ts'
 import type { WaitCommand } from './job-wait.ts'
 import { endedMapJob, findMapJob } from './map-jobs.ts'
+import { settingText } from '../../model/job-history.ts'
 
 export async function update(id: string, command: CommandOptions & SettingOptions): Promise<void> {
   const settings = settingsIn(command)
-  const values = Object.entries(settings).map(([name, value]) => `${name} ${value}`)
+  const values = Object.entries(settings).map(([name, value]) => `${name} ${settingText(value)}`)
   if (values.length === 0)
     throw new NightshiftError('NS_E_USAGE', 'no setting to change was given', {
       remedy: 'add an option such as --budget; --help lists them'

@@ -1,5 +1,4 @@
 import type { ImageLibrary } from '../../runtime/images/library.ts'
-import { NightshiftError } from '../../model/errors.ts'
 import type { Reachability } from '../../model/machine.ts'
 import { shortPeer } from '../../model/labels.ts'
 import type { PeerIntroduction } from '../../protocol/transport.ts'

@@ -6,7 +6,7 @@ import type { Turn } from '../turn.ts'
 import { comparesByClass, coordinatorClass } from './comparability.ts'
 import { readmitDifferingWorkers } from './restrictions.ts'
 
-/** Call after adopting new comparison settings. Undecided results are compared again, and excluded workers come back. */
+/** Call after adopting new rules. Undecided results are compared again, and excluded workers come back. */
 export function comparisonChanged(turn: Turn, job: Job): void {
   const { state } = turn
   const { record, live } = job

@@ -1,5 +1,5 @@
-// A job's owner can distrust a worker on their own knowledge. That is no penalty: the worker keeps its reputation and is
-// paid for what was accepted, but its results in this job are computed again.
+// A job's owner can distrust a worker on their own knowledge. That is no penalty: the worker keeps its reputation and
+// is paid for what was accepted, but its results in this job are computed again.
 import { attemptsIn } from '../attempt.ts'
 import { settleJob } from '../billing/settlement.ts'
 import { chunksAt, type Job } from '../job-state.ts'

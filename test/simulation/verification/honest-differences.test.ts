@@ -166,6 +166,24 @@ describe('advice to loosen a check', () => {
   })
 })
 
+describe('a chaotic app', () => {
+  it('gets the advice to compare within a class, which pays the older CPUs too', () => {
+    const old = { ...ofKind('old'), lies: true, coalition: 'old' }
+    const { net, view, paid } = pool({ ...ALIKE, d: old, e: old, f: old }, ['docker', 'host'])
+    const record = jobOf(CONTAINER)
+    net.submit(record, 120)
+    const isAdvised = () => view().warnings.some(text => /job update \S+ --determinism class$/.test(text))
+    net.run(600_000, () => record.disputes > 0 && isAdvised())
+    expect(isAdvised()).toBe(true)
+    const { task } = findJob(net.coordinator, ID)
+    net.onCoordinator({ kind: 'update', jobId: ID, update: { settings: { determinism: 'class' }, task: task?.ref } })
+    net.run(600_000)
+    net.quiet(1000)
+    expect(view()).toMatchObject({ state: 'COMPLETED', strikes: 0 })
+    expect(paid()).toEqual(['a', 'b', 'c', 'd', 'e', 'f'])
+  })
+})
+
 describe('a distrusted worker', () => {
   it.each([undefined, 2])('keeps its pay, while its results are computed again (replicas: %s)', async replicas => {
     const { net, view } = pool({ ...ALIKE, x: ofKind('new') })

@@ -333,7 +333,7 @@ function acceptValue(state: CoordinatorState, job: Job, chunk: Chunk, value: str
   return { kind: 'accept', value, risk, wrong, comparisons, disagreements }
 }
 
-/** Machines that lack the same instruction crash alike, so their agreement does not show that the command is at fault. */
+/** Machines that lack the same instruction crash alike, so their agreement does not show a fault of the command. */
 function needsTrustedCrash(state: CoordinatorState, job: Job, chunk: Chunk, value: string): boolean {
   const holders = holdersOf(chunk, value)
   return (
