@@ -6,9 +6,14 @@ export class Sample {
   readonly b: number[] = []
   count = 0
   /** the count at which the next pair is kept */
-  #next = 1
-  #weight = 1
+  #next: number
+  #weight: number
   #state = 1
+
+  constructor() {
+    // not initializers: see the constructor of `SurveyedColumn`
+    this.#next = this.#weight = 1
+  }
 
   add(a: number, b: number): void {
     if (++this.count === this.#next) this.#keep(a, b)

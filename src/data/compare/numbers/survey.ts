@@ -86,11 +86,11 @@ export class SurveyedColumn {
   readonly extremes = new Map<number, Extreme>()
   readonly #maxDifferences = new Float64Array(2 * EXPONENTS)
   /** the largest value of a pair that differs, within a factor of two */
-  maxDiffering = 0
+  maxDiffering: number
   fitsSingle = true
   isWhole = true
-  wholeBits = 0
-  #lastWhole = 0
+  wholeBits: number
+  #lastWhole: number
   #mayBeWidened: boolean
 
   // of printed numbers
@@ -106,6 +106,9 @@ export class SurveyedColumn {
   constructor(epsilon: number, budget: { extremes: number }) {
     this.epsilon = epsilon
     this.#budget = budget
+    // A field that is declared as 0 and later holds a fraction changes the object's shape. V8 then never optimizes the
+    // walk, which takes four times as long.
+    this.maxDiffering = this.wholeBits = this.#lastWhole = 0
     this.#mayBeWidened = epsilon < EPSILON.single
   }
 
