@@ -61,19 +61,22 @@ export class TextCursor {
     const first = sign === MINUS || sign === PLUS ? start + 1 : start
     let at = first
     let mantissa = 0
-    let digits = 0
-    let point = -1
-    for (; at - start < MAX_NUMBER_CHARS; at++) {
-      const byte = bytes[at] as number
-      if (byte >= ZERO && byte <= NINE) {
-        mantissa = mantissa * 10 + (byte - ZERO)
-        if (mantissa > 0) digits++
-      } else if (byte === POINT && point < 0) point = at
-      else break
+    let digit = 0
+    // the zero byte after the data ends both loops
+    while ((digit = (bytes[at] as number) - ZERO) >>> 0 <= 9) {
+      mantissa = mantissa * 10 + digit
+      at++
     }
-    const whole = (point < 0 ? at : point) - first
+    const whole = at - first
+    const point = bytes[at] === POINT ? at++ : -1
+    while ((digit = (bytes[at] as number) - ZERO) >>> 0 <= 9) {
+      mantissa = mantissa * 10 + digit
+      at++
+    }
     const fraction = point < 0 ? 0 : at - point - 1
-    if (whole + fraction === 0) return false
+    if (whole + fraction === 0 || at - start > MAX_NUMBER_CHARS) return false
+    let digits = whole + fraction
+    for (let i = first; i < at && (bytes[i] === ZERO || i === point); i++) if (i !== point) digits--
     let exponent = 0
     const letter = (bytes[at] as number) | 0x20
     const isBare =
