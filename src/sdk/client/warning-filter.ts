@@ -9,7 +9,7 @@ export class WarningFilter {
   readonly #commands = new Set<string>()
 
   /** Those on which the owner can still act. The others contain counts that change until the end. */
-  urgent({ warnings, verification: { suspect, differences }, reuse }: JobView): readonly string[] {
+  urgent({ warnings = [], verification: { suspect, differences }, reuse }: JobView): readonly string[] {
     const areAllUrgent = suspect || differences !== undefined || reuse?.chunks !== undefined
     return warnings.filter(text => {
       if (!areAllUrgent && !text.startsWith(EARLY_FAILURE_WARNING)) return false
@@ -24,7 +24,7 @@ export class WarningFilter {
     })
   }
 
-  remaining({ warnings }: JobView): readonly string[] {
+  remaining({ warnings = [] }: JobView): readonly string[] {
     return warnings.filter(text => !this.#shown.has(text))
   }
 }
