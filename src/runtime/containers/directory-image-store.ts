@@ -8,7 +8,7 @@ import { Limiter } from '../../util/limits/limiter.ts'
 import { ignoreMissing } from '../../util/fallible.ts'
 import { checkImageEntryCount, ImageTree } from '../images/image-tree.ts'
 import { withImageMemoryBudget } from '../images/memory-budget.ts'
-import { hasLayer, type Reader, readLayer, unpackLayer } from '../images/unpack-layer.ts'
+import { hasLayer, type ImageUser, readLayer, unpackLayer } from '../images/unpack-layer.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Image } from '../../model/machine.ts'
 import { removeFile, removeTree } from '../../fs/remove-tree.ts'
@@ -53,16 +53,16 @@ export class DirectoryImageStore implements ImageStore {
   /** per sender; see `#withSenderLock` */
   readonly #senderLocks = new Limiter(1)
 
-  readonly #reader: Reader | undefined
+  readonly #reader: ImageUser | undefined
 
-  private constructor(dir: string, reader: Reader | undefined) {
+  private constructor(dir: string, reader: ImageUser | undefined) {
     this.#reader = reader
     this.#layers = join(dir, 'layers')
     this.#images = join(dir, 'images')
   }
 
   /** Removes partial images and layers left by a crash, and those of an earlier layout. */
-  static async open(dir: string, reader?: Reader): Promise<DirectoryImageStore> {
+  static async open(dir: string, reader?: ImageUser): Promise<DirectoryImageStore> {
     const store = new DirectoryImageStore(dir, reader)
     await makeTraversableDir(dir)
     for (const folder of [store.#layers, store.#images]) {

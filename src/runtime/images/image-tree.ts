@@ -6,7 +6,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { TimeSlicer } from '../../util/time-slicing.ts'
 import type { ChargeImageEntry } from './memory-budget.ts'
-import { contentFile, isPrivate, type Reader, type UnpackedLayer } from './unpack-layer.ts'
+import { contentFile, isPrivate, type ImageUser, type UnpackedLayer } from './unpack-layer.ts'
 
 interface Directory {
   readonly kind: 'folder'
@@ -108,7 +108,7 @@ export class ImageTree {
    * Writes the tree to a new directory, hard-linking files from the layers.
    * @returns disk usage of its directories, symlinks and copies, in bytes
    */
-  async build(dir: string, signal?: AbortSignal, reader?: Reader): Promise<number> {
+  async build(dir: string, signal?: AbortSignal, reader?: ImageUser): Promise<number> {
     return await buildDirectory(this.#root, dir, 0, signal, reader)
   }
 
@@ -256,7 +256,7 @@ async function buildDirectory(
   path: string,
   depth: number,
   signal: AbortSignal | undefined,
-  reader: Reader | undefined
+  reader: ImageUser | undefined
 ): Promise<number> {
   signal?.throwIfAborted()
   if (depth > MAX_DIR_DEPTH) throw new NightshiftError('NS_E_IMAGE', 'the image exceeds the directory depth limit')

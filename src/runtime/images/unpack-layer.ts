@@ -31,11 +31,11 @@ export interface UnpackOptions {
   readonly chargeInode?: () => void
   /** the permissions to keep */
   readonly modeOf?: (mode: number) => number
-  readonly reader?: Reader | undefined
+  readonly reader?: ImageUser | undefined
 }
 
 /** The user of a root node's containers. It becomes the owner of private files, which it could not read otherwise. */
-export interface Reader {
+export interface ImageUser {
   readonly uid: number
   readonly gid: number
 }
