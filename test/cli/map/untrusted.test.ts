@@ -51,6 +51,7 @@ function responseFor(url: string): string {
     return (planted.length > 0 ? [] : results).map(result => `${JSON.stringify(result)}\n`).join('')
   return JSON.stringify({
     machines: [],
+    unsupported: ['a worker of 0.2'],
     image: {},
     trustsOthers,
     job: { run },

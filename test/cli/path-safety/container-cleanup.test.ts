@@ -31,6 +31,8 @@ it.runIf((await detectIsolation()) === 'namespaces')(
     const container = `127.0.0.1:${(registry.address() as AddressInfo).port}/app:1`
     const manifest = { name: 'a', version: '1.0', type: 'app', platform: 'docker', platform_config: { container } }
     const app = await readBlock(await folder({ 'manifest.json': manifest, 'app/main.sh': '' }))
+    // without a usable cache, the test gets a temporary directory
+    vi.stubEnv('NIGHTSHIFT_CACHE', join(await folder({ file: '' }), 'file'))
     vi.stubEnv('TMPDIR', tmp)
     const options = { allowWasm: false, timeoutS: 1, memoryMiB: 64, allowProcessIsolation: false }
     await expect(openBlockSandbox(TERMINAL, app, options)).rejects.toMatchObject({ code: 'NS_E_IMAGE' })

@@ -167,9 +167,9 @@ describe('advice to loosen a check', () => {
 })
 
 describe('a chaotic app', () => {
-  it('gets the advice to compare within a class, which pays the older CPUs too', () => {
+  it('gets the advice to compare within a class, which pays a large enough class of older CPUs', () => {
     const old = { ...ofKind('old'), lies: true, coalition: 'old' }
-    const { net, view, paid } = pool({ ...ALIKE, d: old, e: old, f: old }, ['docker', 'host'])
+    const { net, view, paid } = pool({ ...ALIKE, d: old, e: old, f: old, g: old }, ['docker', 'host'])
     const record = jobOf(CONTAINER)
     net.submit(record, 120)
     const isAdvised = () => view().warnings.some(text => /job update \S+ --determinism class$/.test(text))
@@ -180,7 +180,7 @@ describe('a chaotic app', () => {
     net.run(600_000)
     net.quiet(1000)
     expect(view()).toMatchObject({ state: 'COMPLETED', strikes: 0 })
-    expect(paid()).toEqual(['a', 'b', 'c', 'd', 'e', 'f'])
+    expect(paid()).toEqual(['a', 'b', 'c', 'd', 'e', 'f', 'g'])
   })
 })
 
