@@ -1,10 +1,9 @@
 import { readdir } from 'node:fs/promises'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { FORGER, pardonForger, runWithForger } from './mixed-pool.ts'
+import { pardonForger, runWithForger } from './mixed-pool.ts'
 import type { JobView } from '../../../src/model/job.ts'
 import { UserMachines } from '../../support/user-machines.ts'
 import { VolunteerPool } from '../../support/volunteers.ts'
-import type { WorkerStatus } from '../../../src/worker/reports.ts'
 import { until } from '../../support/command.ts'
 import { whyNoNetworks } from '../../support/netns.ts'
 
@@ -29,6 +28,7 @@ describe.runIf(hasNetworks && process.arch === 'x64')(
 
     it('pays the honest ones, and catches one that changes a single value', { timeout: 900_000 }, async () => {
       job = await runWithForger(pool, 'ensemble', SEEDS, ['main.py', 'os.chdir(', 'state[70, 3] += 0.01\nos.chdir('])
+      await pardonForger(pool)
       expect(job.referenceRuns).toBe(0)
       expect(job.verification.differences?.[0]?.largest?.place).toMatch(/\b71\b.*\b4$/)
       expect(job.verification.coverage).toMatchObject({ compared: CHUNKS, maxWrong: 0 })
@@ -39,17 +39,6 @@ describe.runIf(hasNetworks && process.arch === 'x64')(
       const names = Array.from({ length: CHUNKS }, (_, i) => `${i + 1}.csv.gz`)
       expect((await readdir(machines.path('out'))).sort()).toEqual(['.nightshift-result.json', ...names.sort()])
       expect(await machines.output(`nightshift job logs ${job.id}`)).toMatch(/finished at \S+ on 1 CPU/)
-    })
-
-    it('tells the forger of its ban or exclusion, until it is pardoned', async () => {
-      const codes = async () =>
-        (await pool.json<WorkerStatus>('status', FORGER)).coordinators.flatMap(({ restrictions = [] }) =>
-          restrictions.map(({ reason }) => reason.code)
-        )
-      expect((await codes()).join()).toMatch(/^(BANNED|RESULTS_DIFFER)/)
-      await pardonForger(pool)
-      await expect.poll(codes).toEqual([])
-      expect((await pool.workers()).filter(({ banned, strikes }) => banned || strikes > 0)).toEqual([])
     })
 
     it(

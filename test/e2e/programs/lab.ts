@@ -63,7 +63,7 @@ export class Lab {
     return { code, stderr, ...(await this.lastJob()) }
   }
 
-  /** Runs it while the first volunteer changes each of its results. That volunteer is pardoned afterwards. */
+  /** Runs it while the first volunteer changes each of its results. */
   async runWithForger(program: Program, options = ''): Promise<Outcome> {
     const runner = await readFile(join(this.#installation, 'dist/static/map-runner.sh'), 'utf8')
     const afterCommand = /^ {2}step=clean$/m
@@ -78,7 +78,7 @@ export class Lab {
       return await this.run(program, `--replicas 2 ${options}`)
     } finally {
       await rm(forged)
-      await this.pool.machines.output(`nightshift node pardon ${FORGER}; nightshift node dismiss ${away} --remove`)
+      await this.pool.machines.output(`nightshift node dismiss ${away} --remove`)
     }
   }
 
@@ -131,6 +131,7 @@ export async function expectRightChecks(lab: Lab, program: Program): Promise<voi
   if (program.isChaotic !== true) expect(honest.job.warnings.join()).not.toContain('Next time')
 
   const forged = await lab.runWithForger(program, remedy)
+  await lab.pool.json(`node pardon ${FORGER}`)
   expect(forged, forged.stderr).toMatchObject({ code: 0, refused: expect.arrayContaining([FORGER]) })
   expect(forged.paid).not.toContain(FORGER)
   expect(forged.struck.filter(name => name !== FORGER)).toEqual([])

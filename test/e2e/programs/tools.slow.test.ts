@@ -4,8 +4,9 @@ import type { JobView } from '../../../src/model/job.ts'
 import { endOf, until } from '../../support/command.ts'
 import { whyNoNetworks } from '../../support/netns.ts'
 import { UserMachines } from '../../support/user-machines.ts'
-import { expectRightChecks, Lab } from './lab.ts'
+import { expectRightChecks, FORGER, Lab } from './lab.ts'
 import { IN_CI, PROGRAMS } from './programs.ts'
+import type { WorkerStatus } from '../../../src/worker/reports.ts'
 
 const hasNetworks = (await whyNoNetworks()) === undefined
 const HMMER = { name: 'hmmer', image: 'tools', forgery: '' }
@@ -24,6 +25,18 @@ describe.runIf(hasNetworks && process.arch === 'x64')("other people's programs o
     { timeout: 900_000 },
     async program => await expectRightChecks(lab, program)
   )
+
+  it('tells a forger of its ban, until it is pardoned', async () => {
+    await lab.runWithForger({ ...HMMER, line: "'echo {} >{}.txt' ::: a b c", forgery: 'sed -i s/^/x/ ./*.txt' })
+    const codes = async () =>
+      (await lab.pool.json<WorkerStatus>('status', FORGER)).coordinators.flatMap(({ restrictions = [] }) =>
+        restrictions.map(({ reason }) => reason.code)
+      )
+    await expect.poll(codes).toEqual(['BANNED'])
+    await lab.pool.json(`node pardon ${FORGER}`)
+    await expect.poll(codes).toEqual([])
+    expect((await lab.pool.workers()).filter(({ banned, strikes }) => banned || strikes > 0)).toEqual([])
+  })
 
   it('returns a job from the coordinator to its volunteers, with the command that map prints', async () => {
     // only volunteers have the preloaded library, so the coordinator alone would need half a minute
