@@ -57,7 +57,7 @@ it.each(RELEASES)(
         .filter(({ id }) => /^(user:local|escrow:)/.test(id))
         .reduce((sum, account) => sum + parseByc(account.balance), 0n)
     })
-    const fundsOf = commit === 'c6b7012e' ? withEscrow : ofUsers
+    const fundsOf = ['7e27023', '2ca80cbd', '1d3daaf0'].includes(commit) ? ofUsers : withEscrow
     expect(fundsOf(await cli(balance))).toMatchObject(fundsOf(answers[balance]))
     for (const id of [jobs.finished, jobs.failed]) {
       const { state, chunks, cost, executions, receipt, createdAt } = answers[`job describe ${id} --data coordinator`]
