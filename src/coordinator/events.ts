@@ -80,8 +80,8 @@ export type CoordinatorEvent =
   | { readonly kind: 'free-space'; readonly bytes: number }
   /** the owner marks or unmarks an own worker, or a machine redeemed a join code and reports its name */
   | { readonly kind: 'own-machine'; readonly peer: string; readonly isOwn: boolean; readonly name?: string }
-  /** the operator stops or resumes scheduling on a worker; `immediately` recalls its leases */
   | { readonly kind: 'vouch'; readonly peer: string; readonly isVouched: boolean }
+  /** the operator stops or resumes scheduling on a worker; `immediately` recalls its leases */
   | { readonly kind: 'dismiss'; readonly peer: string; readonly isDismissed: boolean; readonly immediately?: boolean }
   | { readonly kind: 'pardon'; readonly peer: string }
   /** programs installed on this machine, for apps that need them */

@@ -4,7 +4,7 @@ import { throughCommandOf } from './through-commands.ts'
 /** Other chunks will differ by more than the few that were seen. */
 const PSNR_MARGIN = 3
 /** Looser rules would verify nothing. */
-const MAX_RELATIVE = 0.5
+export const MAX_RELATIVE = 0.5
 const MIN_PSNR = 6
 
 export interface ProposedRule {

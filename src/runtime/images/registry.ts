@@ -15,9 +15,9 @@ import { type ManifestDocument, manifestFor, MAX_DOCUMENT_BYTES, parseDocument }
 import { formatReference, type ImageReference } from './references.ts'
 import { DOWNLOAD_CAP } from '../../util/limits/bandwidth.ts'
 
-/** Registry credentials. Never logged or stored with a job. */
 export class RateLimited extends NightshiftError {}
 
+/** Registry credentials. Never logged or stored with a job. */
 export interface Credentials {
   readonly username: string
   readonly token: string

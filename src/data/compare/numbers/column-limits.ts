@@ -1,4 +1,5 @@
 import { type Closeness, DEFAULT_TOLERANCE } from '../../../model/comparison.ts'
+import { MAX_RELATIVE } from '../../../model/proposed-rules.ts'
 import {
   CERTAINLY_WHOLE_BITS,
   type SurveyedColumn,
@@ -177,4 +178,3 @@ export class ColumnLimits {
 }
 
 const MIN_RELATIVE = 1e-12
-const MAX_RELATIVE = 0.5
