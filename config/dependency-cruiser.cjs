@@ -11,7 +11,8 @@ const LAYERS = [
   ['network', 'runtime', 'storage', 'data', 'commands/runtime', 'commands/python-env', 'commands/shared'],
   ['protocol', 'fs'],
   ['util'],
-  ['model']
+  ['model'],
+  ['platform']
 ]
 
 const pathOf = names => `^src/(${names.join('|')})(/|$)`
@@ -40,7 +41,7 @@ module.exports = {
       severity: 'error',
       comment: 'rules take what they need as parameters: they import the model, messages and each other, nothing else',
       from: { path: pathOf(RULES) },
-      to: { path: '^src/', pathNot: pathOf(['model', 'util', 'protocol', ...RULES]) }
+      to: { path: '^src/', pathNot: pathOf(['platform', 'model', 'util', 'protocol', ...RULES]) }
     },
     {
       name: 'dashboard-runs-in-browsers',
@@ -63,6 +64,7 @@ module.exports = {
           '^src/data/blocks/params-process\\.ts$',
           '^src/data/engines/process/main\\.ts$',
           '^src/runtime/runner/',
+          '\\.browser\\.ts$',
           '^src/data/engines/programs/',
           '^src/runtime/hardware/speed-process\\.ts$'
         ]
@@ -73,6 +75,7 @@ module.exports = {
   options: {
     tsConfig: { fileName: 'tsconfig.json' },
     tsPreCompilationDeps: true,
+    enhancedResolveOptions: { exportsFields: ['exports'], conditionNames: ['import', 'node', 'default'] },
     doNotFollow: { path: 'node_modules' },
     exclude: { path: '^(dist|test)/' }
   }

@@ -2,6 +2,7 @@
 import { execFileSync } from 'node:child_process'
 import { rm } from 'node:fs/promises'
 import { isBuiltin } from 'node:module'
+import { resolve } from 'node:path'
 import { rollup } from 'rollup'
 import { dts } from 'rollup-plugin-dts'
 
@@ -17,13 +18,19 @@ const cidVersions = {
   transform: (code, id) => (id.includes('/multiformats/') ? code.replaceAll('API.Version', '(0 | 1)') : undefined)
 }
 
+/** The Node twin of a platform module. */
+const twins = {
+  name: 'twins',
+  resolveId: id => (id.startsWith('#') ? resolve(PARTS, 'platform', `${id.slice(1)}.d.ts`) : undefined)
+}
+
 try {
   execFileSync(process.execPath, COMPILE, { stdio: 'inherit' })
   const bundle = await rollup({
     input: `${PARTS}/index.d.ts`,
-    external: id => !/^(\.|\/|node_modules)/.test(id) && !INLINED.test(id),
+    external: id => !/^(\.|\/|#|node_modules)/.test(id) && !INLINED.test(id),
     treeshake: { moduleSideEffects: false },
-    plugins: [cidVersions, dts({ respectExternal: true })]
+    plugins: [twins, cidVersions, dts({ respectExternal: true })]
   })
   const { output } = await bundle.write({ file: 'dist/index.d.ts' })
   const missing = output[0].imports.filter(id => !isBuiltin(id))

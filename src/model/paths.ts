@@ -1,4 +1,4 @@
-import { Buffer } from 'node:buffer'
+import { Buffer } from '#buffer'
 import { NightshiftError } from './errors.ts'
 import { LIMITS } from './limits.ts'
 

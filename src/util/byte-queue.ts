@@ -1,3 +1,4 @@
+import { Buffer } from '#buffer'
 import type { Uint8ArrayList } from 'uint8arraylist'
 
 /** Smaller buffers are coalesced, since their overhead can be 100 times their size. */

@@ -1,5 +1,5 @@
-import { Buffer } from 'node:buffer'
-import { readSync, writeSync } from 'node:fs'
+import { Buffer } from '#buffer'
+import { exit, readInput, writeOutput } from '#runner-host'
 import {
   type DoneReport,
   FILE_HEADER,
@@ -9,10 +9,8 @@ import {
   INLINE_FILE,
   type TaskHeader
 } from './messages.ts'
-import { process } from './own-process.ts'
 
 const BATCH_BYTES = 64 * 1024
-const sleepCell = new Int32Array(new SharedArrayBuffer(4))
 
 /** The runner's side of the IPC pipes. I/O is blocking: a runner is sequential, and a full pipe gives backpressure. */
 export class Channel {
@@ -32,7 +30,7 @@ export class Channel {
 
   /** Reads `size` bytes of a file. Ends the process when the node is gone. */
   fileBytes(size: number): Uint8Array {
-    return this.#read(size) ?? process.reallyExit(0)
+    return this.#read(size) ?? exit()
   }
 
   /** Sends a frame, which is buffered unless `flush` is set. */
@@ -65,12 +63,12 @@ export class Channel {
   flush(): void {
     const end = this.#batched
     this.#batched = 0
-    writeAll(this.#batch.subarray(0, end))
+    writeOutput(this.#batch.subarray(0, end))
   }
 
   #put(bytes: Uint8Array): void {
     if (this.#batched + bytes.byteLength > BATCH_BYTES) this.flush()
-    if (bytes.byteLength > BATCH_BYTES) return writeAll(bytes)
+    if (bytes.byteLength > BATCH_BYTES) return writeOutput(bytes)
     this.#batch.set(bytes, this.#batched)
     this.#batched += bytes.byteLength
   }
@@ -81,7 +79,7 @@ export class Channel {
     while (at < size) {
       if (this.#start === this.#end) {
         const direct = size - at >= BATCH_BYTES
-        const got = direct ? readSome(out, at) : readSome(this.#input, 0)
+        const got = direct ? readInput(out, at) : readInput(this.#input, 0)
         if (got === 0) return undefined
         if (direct) {
           at += got
@@ -106,31 +104,6 @@ function header(kind: number, length: number): Buffer {
   return bytes
 }
 
-function readSome(target: Uint8Array, offset: number): number {
-  return retry(() => readSync(0, target, offset, target.byteLength - offset, null))
-}
-
-function writeAll(bytes: Uint8Array): void {
-  for (let at = 0; at < bytes.byteLength;) {
-    const from = at
-    at += retry(() => writeSync(1, bytes, from, bytes.byteLength - from))
-  }
-}
-
-/** Retries on EAGAIN and EINTR. Exits if the node is gone. */
-function retry(call: () => number): number {
-  for (;;) {
-    try {
-      return call()
-    } catch (error) {
-      const code = (error as NodeJS.ErrnoException).code
-      if (code === 'EAGAIN') Atomics.wait(sleepCell, 0, 0, 1)
-      else if (code === 'EOF' || code === 'EPIPE' || code === 'ECONNRESET') process.reallyExit(0)
-      else if (code !== 'EINTR') throw error
-    }
-  }
-}
-
 /** Forwards up to `limit` bytes of output, plus one to signal truncation. */
 export function logWriter(channel: Channel, kind: number, limit: number): (bytes: Uint8Array) => void {
   let left = limit + 1
@@ -139,15 +112,5 @@ export function logWriter(channel: Channel, kind: number, limit: number): (bytes
     const part = bytes.subarray(0, left)
     left -= part.byteLength
     for (let at = 0; at < part.byteLength; at += 32 * 1024) channel.send(kind, part.subarray(at, at + 32 * 1024), true)
-  }
-}
-
-declare global {
-  // eslint-disable-next-line @typescript-eslint/no-namespace
-  namespace NodeJS {
-    interface Process {
-      /** ends the process without exit listeners */
-      reallyExit: (code: number) => never
-    }
   }
 }

@@ -1,7 +1,7 @@
-import { Buffer } from 'node:buffer'
+import { Buffer } from '#buffer'
+import { uptimeMs } from '#runner-host'
 import type { Channel } from './channel.ts'
 import { FRAME, FRAME_MAX, type RunnerLimits } from './messages.ts'
-import { process } from './own-process.ts'
 import type { Files, RunnerResults } from './results.ts'
 
 // A runner's files are in its memory, where the node cannot read them. So the runner sends a copy of the checkpoint
@@ -43,7 +43,7 @@ export class CheckpointSender {
   readonly #channel: Channel
   readonly #limits: RunnerLimits
   readonly #collect: (limits: RunnerLimits) => RunnerResults
-  readonly #startMs = nowMs()
+  readonly #startMs = uptimeMs()
   #spentMs = 0
   #lastMs = 0
 
@@ -56,10 +56,10 @@ export class CheckpointSender {
 
   /** Call after a file was closed or renamed. One copy may exceed the share, so that a rename can follow a close. */
   onChange(): void {
-    const startMs = nowMs()
+    const startMs = uptimeMs()
     if (this.#spentMs - this.#lastMs > MAX_COPY_SHARE * (startMs - this.#startMs)) return
     this.send()
-    this.#lastMs = nowMs() - startMs
+    this.#lastMs = uptimeMs() - startMs
     this.#spentMs += this.#lastMs
   }
 
@@ -72,8 +72,4 @@ export class CheckpointSender {
       this.#channel.send(FRAME.checkpoint, state.subarray(at, at + FRAME_MAX), false)
     this.#channel.send(FRAME.checkpoint, new Uint8Array(0), true)
   }
-}
-
-function nowMs(): number {
-  return process.uptime() * 1000
 }

@@ -1,7 +1,5 @@
-import { Buffer } from 'node:buffer'
-import { randomFillSync } from 'node:crypto'
-import fs from 'node:fs'
-import { Module } from 'node:module'
+import { Buffer } from '#buffer'
+import { disableHostAccess } from '#python-host'
 
 /** Non-ECMAScript globals that Pyodide needs at run time. */
 const RUNTIME_GLOBALS = ['TextDecoder', 'TextEncoder']
@@ -21,24 +19,12 @@ export function lockDown(): void {
     process: { set exitCode(_: unknown) {} },
     crypto: { getRandomValues: (view: Uint8Array<ArrayBuffer>) => crypto.getRandomValues(view) }
   }
+  disableHostAccess()
   for (const name of Reflect.ownKeys(globalThis))
     if (!STANDARD_GLOBALS.has(name) && !RUNTIME_GLOBALS.includes(String(name))) Reflect.deleteProperty(globalThis, name)
   Object.assign(globalThis, stubs)
   // Buffer is reachable through the task's files
   for (const shared of [globalThis, Buffer, ...HIDDEN_INTRINSICS]) deepFreeze(shared)
-  disableNodeModules()
-}
-
-/**
- * Pyodide captures `require` and `fs` in functions that an app can call as C functions, so disable both. The runner's
- * named imports keep working.
- */
-function disableNodeModules(): void {
-  for (const name of Object.keys(fs)) Reflect.deleteProperty(fs, name)
-  Module.prototype.require = (name: string): unknown => {
-    if (name === 'node:crypto') return { randomFillSync }
-    throw new Error(`This sandbox has no ${name}`)
-  }
 }
 
 /** Deep-freezes everything reachable from an object. */

@@ -70,3 +70,17 @@ export interface DoneReport {
 
 /** Why the runner ended a task early. */
 export type StopKind = 'memory' | 'output-bytes' | 'output-files' | 'output-invalid' | 'entrypoint' | 'trap'
+
+/** In a browser, the one message that a runner receives. */
+export interface FrameStart {
+  readonly args: readonly string[]
+  /** what a node would write to its stdin */
+  readonly input: Uint8Array[]
+  /** what it would read from disk, by name */
+  readonly files: Readonly<Record<string, Blob>>
+  /** for its `FrameOutput` */
+  readonly port: MessagePort
+}
+
+/** What it would write to stdout, or its end, with the error if it crashed. */
+export type FrameOutput = { readonly bytes: Uint8Array } | { readonly exit: string }

@@ -1,5 +1,5 @@
-import { constants, readFileSync } from 'node:fs'
 import type { PyodideAPI } from 'pyodide'
+import { type LoadOptions, loadPython, readSnapshot } from '#python-host'
 import { APP_DIR } from '../task-layout.ts'
 import HARNESS from './harness.py'
 import type { EmscriptenFs } from './python-files.ts'
@@ -20,25 +20,22 @@ export interface Interpreter {
 export async function startInterpreter(snapshotPath: string | undefined): Promise<Interpreter> {
   if (snapshotPath !== undefined) {
     try {
-      const { buffer, byteOffset, length } = readFileSync(snapshotPath)
-      return seal(await load({ ...BASE, _loadSnapshot: new Uint8Array(buffer, byteOffset, length) }))
+      return seal(await loadPython({ ...BASE, _loadSnapshot: await readSnapshot(snapshotPath) }))
     } catch {
       // fall back to a cold start
     }
   }
-  const python = await load(BASE)
+  const python = await loadPython(BASE)
   python.runPython(PREPARE)
   return seal(python)
 }
 
 /** Takes a memory snapshot of a prepared interpreter. */
 export async function takeSnapshot(): Promise<Uint8Array> {
-  const python = await load({ ...BASE, _makeSnapshot: true })
+  const python = await loadPython({ ...BASE, _makeSnapshot: true })
   python.runPython(PREPARE)
   return python.makeMemorySnapshot()
 }
-
-type LoadOptions = NonNullable<Parameters<(typeof import('pyodide'))['loadPyodide']>[0]>
 
 /** The environment of every interpreter. Hash order and time zone must not differ between runs. */
 const BASE: LoadOptions = {
@@ -56,13 +53,6 @@ const BASE: LoadOptions = {
     TZ: 'UTC',
     LANG: 'C.UTF-8'
   }
-}
-
-async function load(options: LoadOptions): Promise<PyodideAPI> {
-  // At its start Pyodide reads file constants through an API that the permission model forbids.
-  Object.assign(process, { binding: () => ({ fs: constants }) })
-  const { loadPyodide } = await import('pyodide')
-  return await loadPyodide(options)
 }
 
 /** Pyodide APIs to remove: sockets, host files, package downloads, and the bootstrap that would restore them. */

@@ -1,3 +1,4 @@
+import { runMain } from '#runner-host'
 import { CHECKPOINT_EXIT_CODE } from '../../model/checkpoint.ts'
 import { APP_DIR, CHECKPOINT_DIR } from '../task-layout.ts'
 import { Channel, logWriter } from './channel.ts'
@@ -5,16 +6,15 @@ import { CheckpointSender, decodeCheckpoint } from './checkpoints.ts'
 import { keepByteOrderMarks } from './preserve-bom.ts'
 import { lockDown } from './lockdown.ts'
 import { type DoneReport, FRAME, FRAME_MAX, type TaskHeader } from './messages.ts'
-import { process } from './own-process.ts'
 import { FileQuota, useNullPrototypeDirs, resultFiles, watchDirectory } from './python-files.ts'
 import { type Interpreter, startInterpreter, takeSnapshot } from './python-interpreter.ts'
 import { startReport } from './results.ts'
 
 /**
- * Entry point of a Python runner. Runs one task and exits.
- * @param mode `serve`, or `snapshot` to send a memory snapshot instead
+ * Entry point of a Python runner. In the mode `serve` it runs one task, and in the mode `snapshot` it sends a memory
+ * snapshot.
  */
-async function main(mode: string | undefined, snapshotPath: string | undefined): Promise<void> {
+async function main([mode, snapshotPath]: readonly string[]): Promise<void> {
   keepByteOrderMarks()
   const channel = new Channel()
   if (mode === 'snapshot') {
@@ -118,6 +118,4 @@ function describe(error: unknown): string {
   return error instanceof Error ? `${error.name}: ${error.message}` : String(error)
 }
 
-await main(process.argv[2], process.argv[3])
-
-process.reallyExit(0)
+runMain(main)

@@ -1,6 +1,6 @@
+import { cpuMs, peakBytes } from '#runner-host'
 import { comparePaths, pathProblem } from '../../model/paths.ts'
 import type { DoneReport, RunnerLimits, StopKind } from './messages.ts'
-import { process } from './own-process.ts'
 
 /** Files by path. */
 export type Files = ReadonlyArray<readonly [path: string, bytes: Uint8Array]>
@@ -51,17 +51,16 @@ function invalid(message: string): RunnerResults {
 
 /** Starts measuring a task. The returned function builds its final report. */
 export function startReport(): (end: Pick<DoneReport, 'exit' | 'stop' | 'message'>) => DoneReport {
-  const started = process.cpuUsage()
+  const startMs = cpuMs()
   return end => {
-    const { user, system } = process.cpuUsage(started)
     // the node treats a negative code or oversized frame as a sandbox fault, which is blamed on the worker
     return {
       stop: end.stop,
       // a failure must never wrap to 0, which a result checker uses for "accept"
       exit: end.exit === 0 ? 0 : end.exit >>> 0 || 1,
       message: end.message?.slice(0, 1000),
-      cpuMs: (user + system) / 1000,
-      peakBytes: process.resourceUsage().maxRSS * 1024
+      cpuMs: cpuMs() - startMs,
+      peakBytes: peakBytes()
     }
   }
 }

@@ -1,3 +1,5 @@
+import { Buffer } from '#buffer'
+
 /**
  * Lowers the maximum of a module's memory and tables to what the task may use. V8 then enforces it.
  * @throws ModuleRefused when the module starts with more, has several memories, or shares its memory

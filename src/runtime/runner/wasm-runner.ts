@@ -1,3 +1,4 @@
+import { runMain } from '#runner-host'
 import { comparePaths } from '../../model/paths.ts'
 import { APP_DIR } from '../task-layout.ts'
 import { Channel, logWriter } from './channel.ts'
@@ -85,6 +86,4 @@ function receive(channel: Channel, files: readonly PlacedFile[]): Files {
   return files.map(([path, size]) => [path, channel.fileBytes(size)] as const).sort(([a], [b]) => comparePaths(a, b))
 }
 
-main()
-
-process.reallyExit(0)
+runMain(main)

@@ -1,0 +1,60 @@
+// A runner in a Worker cannot block on a message, so its whole input arrives with its start.
+import { errorMessage } from '../../model/errors.ts'
+import { ByteQueue } from '../../util/byte-queue.ts'
+import type { FrameOutput, FrameStart } from './messages.ts'
+
+/** A reference that survives `lockDown`. */
+const { performance } = globalThis
+const input = new ByteQueue()
+let start: FrameStart | undefined
+
+export function runMain(main: (args: readonly string[]) => void | Promise<void>): void {
+  const run = async ({ data }: MessageEvent<FrameStart>): Promise<void> => {
+    start = data
+    for (const part of data.input.splice(0)) input.append(part)
+    await main(data.args)
+  }
+  const onStart = (event: MessageEvent<FrameStart>): void =>
+    void run(event).then(
+      () => post({ exit: '' }),
+      (error: unknown) => post({ exit: errorMessage(error) })
+    )
+  addEventListener('message', onStart, { once: true })
+}
+
+export function exit(): never {
+  throw new Error('the input is cut short')
+}
+
+/** One of the files that came with the start. */
+export function startFile(name: string): Blob {
+  const file = start?.files[name]
+  if (file === undefined) throw new Error(`the runner was started without ${name}`)
+  return file
+}
+
+export function readInput(target: Uint8Array, offset: number): number {
+  return input.takeInto(target, offset, target.byteLength - offset)
+}
+
+export function writeOutput(bytes: Uint8Array): void {
+  // a view would be cloned with its whole buffer
+  if (bytes.byteLength > 0) post({ bytes: new Uint8Array(bytes) })
+}
+
+export function uptimeMs(): number {
+  return performance.now()
+}
+
+/** A browser measures neither CPU time nor memory. A runner never waits, so elapsed time comes close. */
+export function cpuMs(): number {
+  return performance.now()
+}
+
+export function peakBytes(): number {
+  return 0
+}
+
+function post(output: FrameOutput): void {
+  start?.port.postMessage(output)
+}
