@@ -110,8 +110,8 @@ export const ERRORS: Readonly<Record<ErrorCode, Explanation>> = {
     'Run `doctor`. Use another engine, or `--allow-wasm` if the Python standard library suffices.'
   ],
   NS_E_PACKAGES: [
-    'Packages in `requirements.txt` could not be fetched, or are not pure Python.',
-    'Check `python3 -m pip`. For native packages use the `docker` or `host` platform.'
+    'Packages in `requirements.txt` could not be fetched, or have no wheel for WebAssembly.',
+    'Check `python3 -m pip`. For other packages use the `docker` or `host` platform.'
   ],
   NS_E_ISOLATION: [
     'No sandbox is available, or access beyond it was not approved.',

@@ -107,7 +107,7 @@ const DEFAULT_REMEDY: Readonly<Record<ErrorCode, string>> = {
   NS_E_KEY_UNKNOWN: '"nightshift key list" shows all keys',
   NS_E_COUPON: 'check the code, or ask its issuer for another',
   NS_E_SECRET: 'store it with "nightshift secret set"; "nightshift secret list" shows the stored secrets',
-  NS_E_PACKAGES: 'use pure Python packages, an image that has them, or the Python of your own machines',
+  NS_E_PACKAGES: 'use packages with wheels for WebAssembly, an image that has them, or the Python of your own machines',
   NS_E_PLATFORM: '"nightshift doctor" shows what this machine can run, and what is missing',
   NS_E_ISOLATION: 'install the package "bubblewrap"',
   NS_E_BLOB_MISSING: 'upload or request it again',

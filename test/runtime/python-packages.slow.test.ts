@@ -1,21 +1,62 @@
 import { execFileSync } from 'node:child_process'
-import { existsSync, mkdirSync, readFileSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
+import { createHash } from 'node:crypto'
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import { createRequire } from 'node:module'
+import type { AddressInfo } from 'node:net'
+import { basename, join } from 'node:path'
 import { afterAll, beforeEach, describe, expect, test, vi } from 'vitest'
-import { sandboxFile } from '../../src/data/blocks/block-directory.ts'
+import { type BlockDirectory, sandboxFile } from '../../src/data/blocks/block-directory.ts'
 import { createPythonWasmExecutor } from '../../src/runtime/python/python-executor.ts'
 import { readBlockWithPackages } from '../../src/data/blocks/python-packages.ts'
+import {
+  type PyodideDistribution,
+  pyodideDistribution,
+  type PyodideLock
+} from '../../src/data/blocks/pyodide-distribution.ts'
+import { runCommand } from '../../src/cli/program.ts'
+import { captureStream } from '../support/heard.ts'
 import { cacheDir, pythonTask, run, scratch } from './support/tasks.ts'
 
 const WHEEL = `
 import sys, zipfile
-with zipfile.ZipFile(sys.argv[1] + "/greeting-1.0-py3-none-any.whl", "w") as wheel:
-    info = "greeting-1.0.dist-info/"
-    wheel.writestr("greeting/__init__.py", "def greet(): return 'hello from a package'")
-    wheel.writestr(info + "METADATA", "Metadata-Version: 2.1\\nName: greeting\\nVersion: 1.0\\n")
-    wheel.writestr(info + "WHEEL", "Wheel-Version: 1.0\\nRoot-Is-Purelib: true\\nTag: py3-none-any\\n")
+path, name, tag, *requires = sys.argv[1:]
+with zipfile.ZipFile(path, "w") as wheel:
+    info = f"{name}-1.0.dist-info/"
+    needs = "".join(f"Requires-Dist: {other}\\n" for other in requires)
+    wheel.writestr(f"{name}/__init__.py", "def greet(): return 'hello from a package'")
+    wheel.writestr(info + "METADATA", f"Metadata-Version: 2.1\\nName: {name}\\nVersion: 1.0\\n{needs}")
+    wheel.writestr(info + "WHEEL", f"Wheel-Version: 1.0\\nRoot-Is-Purelib: true\\nTag: {tag}\\n")
     wheel.writestr(info + "RECORD", "")
 `
+const NUMPY_APP = `
+import numpy as np
+squares = np.arange(100_000, dtype=np.int64) ** 2
+print(np.arange(3).dtype, squares.sum(), np.linalg.solve([[1, 2], [3, 4]], [5, 6]).round(9).tolist())
+`
+const REAL_LOCK = createRequire(import.meta.url)('pyodide/pyodide-lock.json') as PyodideLock
+const PURE = 'py3-none-any'
+const NATIVE = 'cp314-cp314-pyemscripten_2026_0_wasm32'
+
+/** Writes a wheel of version 1.0 and returns its file name. */
+function wheel(dir: string, name: string, tag: string, requires: readonly string[] = []): string {
+  const file = `${name}-1.0-${tag}.whl`
+  execFileSync('python3', ['-c', WHEEL, join(dir, file), name, tag, ...requires])
+  return file
+}
+
+async function stdoutOf({ block, open }: BlockDirectory): Promise<string> {
+  const executor = await createPythonWasmExecutor({ cacheDir, slots: 1 })
+  try {
+    const bundle = block.files.map(file => sandboxFile(file, () => open(file)))
+    const { outcome } = await run(executor, pythonTask('', { bundle }))
+    expect(outcome.ok, outcome.logs.stderr).toBe(true)
+    return outcome.logs.stdout
+  } finally {
+    await executor.close()
+  }
+}
 
 const trusted = (): Promise<void> => Promise.resolve()
 
@@ -34,7 +75,7 @@ describe.runIf(hasPip)('the Python requirements of an app', () => {
     dir = scratch()
     mkdirSync(join(dir, 'index'))
     mkdirSync(join(dir, 'greeter/app'), { recursive: true })
-    execFileSync('python3', ['-c', WHEEL, join(dir, 'index')])
+    wheel(join(dir, 'index'), 'greeting', PURE)
     writeFileSync(join(dir, 'greeter/manifest.json'), '{"name":"greeter","version":"1.0","platform":"python-wasm"}')
     writeFileSync(join(dir, 'greeter/app/main.py'), 'import greeting\nprint(greeting.greet())\n')
     vi.stubEnv('PIP_NO_INDEX', '1')
@@ -44,29 +85,22 @@ describe.runIf(hasPip)('the Python requirements of an app', () => {
     vi.unstubAllEnvs()
   })
 
-  const read = async (requirements: string) => {
+  const read = async (requirements: string, distribution?: () => PyodideDistribution) => {
     writeFileSync(join(dir, 'greeter/requirements.txt'), requirements)
-    return await readBlockWithPackages(join(dir, 'greeter'), 'app', () => undefined, trusted)
+    return await readBlockWithPackages(join(dir, 'greeter'), 'app', () => undefined, trusted, distribution)
   }
 
   test('are fetched once, pinned by their hashes, and shipped with it', async () => {
-    const { block, open } = await read('greeting==1.0\n')
+    const blockDir = await read('greeting==1.0\n')
     const record = join(dir, 'greeter/app/python-packages/fetched.json')
     expect(JSON.parse(readFileSync(record, 'utf8'))).toMatchObject({
       wheels: [{ name: 'greeting', version: '1.0', sha256: expect.stringMatching(/^[0-9a-f]{64}$/) as string }]
     })
     const { mtimeMs } = statSync(record)
     vi.stubEnv('PIP_FIND_LINKS', join(dir, 'gone'))
-    expect((await read('greeting==1.0\n')).block.hash).toBe(block.hash)
+    expect((await read('greeting==1.0\n')).block.hash).toBe(blockDir.block.hash)
     expect(statSync(record).mtimeMs).toBe(mtimeMs)
-    const executor = await createPythonWasmExecutor({ cacheDir, slots: 1 })
-    try {
-      const bundle = block.files.map(file => sandboxFile(file, () => open(file)))
-      const { outcome } = await run(executor, pythonTask('', { bundle }))
-      expect(outcome, outcome.logs.stderr).toMatchObject({ ok: true, logs: { stdout: 'hello from a package\n' } })
-    } finally {
-      await executor.close()
-    }
+    expect(await stdoutOf(blockDir)).toBe('hello from a package\n')
   })
 
   test('run nothing that came with the app', async () => {
@@ -100,11 +134,100 @@ describe.runIf(hasPip)('the Python requirements of an app', () => {
     expect(readFileSync(own, 'utf8')).toBe('as it was')
   })
 
-  test('are rejected with a remedy if there is no pure Python wheel', async () => {
-    await expect(read('numpy\n')).rejects.toMatchObject({
+  test('are rejected with a remedy if no source has a wheel', async () => {
+    await expect(read('torch\n')).rejects.toMatchObject({
       code: 'NS_E_PACKAGES',
-      message: expect.stringContaining('numpy') as string,
+      message: expect.stringContaining('torch') as string,
       remedy: expect.stringContaining('"docker"') as string
+    })
+  })
+
+  test('take numpy from PyPI, and warn of its 32-bit integers', async () => {
+    vi.unstubAllEnvs()
+    writeFileSync(join(dir, 'greeter/app/main.py'), NUMPY_APP)
+    const blockDir = await read('numpy==2.6.0\n')
+    expect(await stdoutOf(blockDir)).toBe('int32 333328333350000 [-4.0, 4.5]\n')
+    let shown = ''
+    captureStream('stdout', text => {
+      shown += text
+    })
+    await runCommand(['node', 'nightshift', 'app', 'test', join(dir, 'greeter'), '--output', 'json'])
+    expect(JSON.parse(shown)).toMatchObject({ ok: true, warnings: [expect.stringContaining('np.int64')] })
+  })
+
+  describe("from Pyodide's distribution", () => {
+    let requests: string[] = []
+    let lock: PyodideLock
+    let url = ''
+    beforeEach(async () => {
+      const mirror = join(dir, 'mirror')
+      mkdirSync(mirror)
+      const entry = (name: string, tag: string, requires: string[], depends: string[]) => {
+        const file = wheel(mirror, name, tag, requires)
+        const sha256 = createHash('sha256')
+          .update(readFileSync(join(mirror, file)))
+          .digest('hex')
+        return [name, { file_name: file, sha256, depends }] as const
+      }
+      lock = {
+        info: REAL_LOCK.info,
+        packages: Object.fromEntries([
+          // as with pandas and pytz, only the lock file knows of `zones`
+          entry('frames', NATIVE, ['arrays', 'greeting'], ['arrays', 'zones']),
+          entry('arrays', NATIVE, [], []),
+          entry('zones', PURE, [], ['tables']),
+          entry('tables', NATIVE, [], []),
+          entry('unused', NATIVE, [], []),
+          entry('spice', NATIVE, [], ['libspice']),
+          ['libspice', { file_name: 'libspice-1.zip', sha256: '0'.repeat(64), depends: [] }]
+        ])
+      }
+      requests = []
+      const server = createServer((request, response) => {
+        const name = basename(request.url ?? '')
+        requests.push(name.split('-')[0] ?? '')
+        response.end(existsSync(join(mirror, name)) ? readFileSync(join(mirror, name)) : 'not the wheel')
+      })
+      await once(server.listen(0, '127.0.0.1'), 'listening')
+      url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/full`
+      vi.stubEnv('NIGHTSHIFT_PYODIDE_URL', url)
+      return () => void server.close()
+    })
+    const readMirrored = async (requirements: string) => await read(requirements, () => pyodideDistribution(lock))
+
+    test('come with their dependencies', async () => {
+      wheel(join(dir, 'index'), 'plots', PURE, ['frames'])
+      writeFileSync(
+        join(dir, 'greeter/app/main.py'),
+        'import plots, frames, arrays, zones, tables\nprint(zones.greet())'
+      )
+      expect(await stdoutOf(await readMirrored('plots\n'))).toBe('hello from a package\n')
+      expect(new Set(requests)).toEqual(new Set(['frames', 'arrays', 'zones', 'tables']))
+    })
+
+    test('are not fetched if the index suffices', async () => {
+      wheel(join(dir, 'index'), 'arrays', NATIVE)
+      await readMirrored('arrays\n')
+      expect(requests).toEqual([])
+    })
+
+    test('must match the lock file', async () => {
+      await expect(read('pillow\n')).rejects.toMatchObject({
+        code: 'NS_E_PACKAGES',
+        message: expect.stringContaining(REAL_LOCK.packages.pillow?.sha256 ?? '?') as string
+      })
+      wheel(join(dir, 'mirror'), 'tables', NATIVE, ['greeting'])
+      await expect(readMirrored('frames\n')).rejects.toMatchObject({ code: 'NS_E_PACKAGES' })
+      expect(readdirSync(join(dir, 'greeter/app'))).toEqual(['main.py'])
+    })
+
+    test('are refused in another version, or if they need a shared library', async () => {
+      await expect(readMirrored('arrays==2.0\n')).rejects.toMatchObject({
+        code: 'NS_E_PACKAGES',
+        message: expect.stringContaining('1.0') as string
+      })
+      await expect(readMirrored('spice\n')).rejects.toMatchObject({ code: 'NS_E_PACKAGES' })
+      expect(requests).toEqual([])
     })
   })
 })

@@ -22,6 +22,9 @@ process.env.AWS_SDK_JS_NODE_VERSION_SUPPORT_WARNING_DISABLED = 'true'
 // tests write their own apps, and have no terminal to approve them at
 process.env.NIGHTSHIFT_TRUSTED_FOLDERS = tmpdir()
 
+// a package that pip cannot find must not send a test to Pyodide's CDN
+process.env.NIGHTSHIFT_PYODIDE_URL = 'file:///nonexistent/'
+
 // only a soak run explores new cases
 if (!SOAK) fc.configureGlobal({ seed: 1 })
 

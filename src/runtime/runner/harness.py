@@ -22,7 +22,7 @@ HIDDEN_MODULES = {"js", "pyodide", "_pyodide", "pyodide_js", "_pyodide_core", "_
 
 # Appended to the last log line, which errors truncate to 300 characters.
 PACKAGES_HINT = (
-    "python-wasm has the standard library, and the pure-Python packages listed in requirements.txt. For "
+    "python-wasm has the standard library, and the packages listed in requirements.txt. For "
     "others set platform in manifest.json to docker, with an image that has them, or to host for your own machines"
 )
 
