@@ -261,6 +261,11 @@ export function classFor(advertised: string, platform: string, usesGpu: boolean)
   ].join('; ')
 }
 
+/** The first word of a numeric class. */
+export function architectureOf(advertised: string): string {
+  return advertised.split(/[ ;]/, 1)[0] ?? ''
+}
+
 function gpuClass(gpus: readonly Gpu[]): string {
   const all = gpus
     .map(({ model, driver = '' }) => `${model} ${driver}`)

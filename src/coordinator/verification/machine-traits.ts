@@ -1,3 +1,4 @@
+import { architectureOf } from '../../model/machine.ts'
 import type { Attempt } from '../attempt.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
@@ -26,10 +27,11 @@ export function machineTraits(
   worker?: WorkerView
 ): Pick<Attempt, 'machineClass' | 'isUnpinned'> {
   const isContainer = job.needs.platform === 'docker'
-  // WebAssembly computes the same everywhere
-  if (!isContainer && determinismOf(job.record.spec) !== 'class') return {}
   const { numericClass, containers } = state.config
   const machine = worker === undefined ? { numericClass, pinsCpus: containers?.pinsCpus } : worker.offer
+  if (!isContainer && determinismOf(job.record.spec) !== 'class')
+    // WebAssembly computes the same everywhere, except for the sign and payload of a NaN
+    return job.needs.platform === 'host' ? {} : { machineClass: architectureOf(machine?.numericClass ?? '') }
   const isUnpinned = isContainer && (machine?.pinsCpus !== true || pinnedCpus(state, job) === undefined)
   return { machineClass: machineClassOf(job, machine?.numericClass), ...(isUnpinned ? { isUnpinned } : {}) }
 }

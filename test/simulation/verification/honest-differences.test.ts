@@ -17,8 +17,8 @@ const MIXED = { a: ofKind('new'), b: ofKind('new'), c: ofKind('old'), d: ofKind(
 const CONTAINER = { platform: 'docker' } as const
 const ALIKE = { a: ofKind('new'), b: ofKind('new'), c: ofKind('new') }
 
-function pool(workers: Record<string, WorkerBehaviour>, platforms = ['wasm', 'host']) {
-  const net = new SimulatedNetwork(1, { platforms, unchecked: true, bits: 'new', numericClass: 'new' })
+function pool(workers: Record<string, WorkerBehaviour>, platforms = ['wasm', 'host'], numericClass = 'new') {
+  const net = new SimulatedNetwork(1, { platforms, unchecked: true, bits: 'new', numericClass })
   const offered = platforms.includes('docker') ? CONTAINER : {}
   for (const [name, behaviour] of Object.entries(workers))
     net.addWorker(name, { network: name, ...offered, ...behaviour })
@@ -146,6 +146,45 @@ describe('a strike', () => {
       return record
     }
     const [struck, excused] = [attack('new'), attack('invented')]
+    expect([struck.strikes > 0, excused.strikes]).toEqual([true, 0])
+    expect(excused.referenceRuns).toBeLessThanOrEqual(3 * struck.referenceRuns)
+  })
+})
+
+describe('a WebAssembly result', () => {
+  const on = (numericClass: string): WorkerBehaviour => ({ ...ofKind('new'), numericClass })
+  const X64 = { a: on('x64 Intel v3; wasm=node-20'), b: on('x64 AMD v4; wasm=node-22'), c: on('x64 browser') }
+  const x64Pool = (workers: Record<string, WorkerBehaviour>, platforms?: string[]) =>
+    pool({ ...X64, ...workers }, platforms, 'x64 Intel v3; wasm=node-20')
+  const twice = () => simulatedJob(ID, { replicas: 2 }, 100_000_000_000n)
+
+  it.each([
+    ['with a comparator', ['wasm', 'host']],
+    ['without a comparator', ['wasm']],
+    ['without a reference run', ['host']]
+  ])("that shows a NaN's bits costs another architecture no strike, %s", (_, platforms) => {
+    const arm = { ...on('arm64 Apple'), lies: ({ chunk }) => chunk % 5 === 0 } satisfies WorkerBehaviour
+    const { finish, paid, codes } = x64Pool({ arm, d: X64.a, e: X64.b }, platforms)
+    const { strikes, disputes } = finish(twice(), 120)
+    expect([strikes, codes('arm')]).toEqual([0, []])
+    expect(disputes).toBeGreaterThan(2)
+    expect(paid()).toContain('arm')
+  })
+
+  it('earns a strike within an architecture, whatever the CPU and engine', () => {
+    const { finish, codes } = x64Pool({ forger: { ...on('x64 invented; wasm=other'), lies: true } })
+    expect(finish(twice(), 40).strikes).toBeGreaterThan(0)
+    expect(codes('forger')).toEqual(['BANNED'])
+  })
+
+  it.each([undefined, 2])('is neither accepted nor paid if forged as another architecture (replicas: %s)', replicas => {
+    const attack = (claimed: string) => {
+      const { net, finish } = x64Pool({ forger: { ...on(claimed), taskMs: 1, lies: true } })
+      const job = finish(simulatedJob(ID, { replicas }, 100_000_000_000n), 150)
+      expect(net.earned('forger')).toBe(0n)
+      return job
+    }
+    const [struck, excused] = [attack('x64'), attack('arm64')]
     expect([struck.strikes > 0, excused.strikes]).toEqual([true, 0])
     expect(excused.referenceRuns).toBeLessThanOrEqual(3 * struck.referenceRuns)
   })
