@@ -1,4 +1,4 @@
-import { createHash } from 'node:crypto'
+import { createSha256, sha256Hex } from '#crypto'
 import { NightshiftError } from '../model/errors.ts'
 import type { AttemptId } from '../model/task.ts'
 
@@ -64,7 +64,7 @@ export interface Hold {
 
 /** Derived from the attempt, so that it can be paid only once. */
 export function holdIdOf(attempt: AttemptId): string {
-  return createHash('sha256')
+  return createSha256()
     .update(`nightshift/hold/1\0${attempt.jobId}\0${attempt.chunk}\0${attempt.epoch}`)
     .digest('hex')
     .slice(0, 32)
@@ -75,7 +75,7 @@ export function holdIdOf(attempt: AttemptId): string {
  * @param seq the preceding ledger entry
  */
 export function sumIdOf(jobId: string, worker: string, seq: number): string {
-  return createHash('sha256').update(`nightshift/sum/1\0${jobId}\0${worker}\0${seq}`).digest('hex').slice(0, 32)
+  return sha256Hex(`nightshift/sum/1\0${jobId}\0${worker}\0${seq}`).slice(0, 32)
 }
 
 /** Accounts and open holds at one moment. */

@@ -1,4 +1,4 @@
-import { createHash } from 'node:crypto'
+import { createSha256 } from '#crypto'
 import { UNITS_PER_BYC } from '../model/bytechip.ts'
 import { NightshiftError } from '../model/errors.ts'
 import type { Signer } from '../model/services.ts'
@@ -52,10 +52,7 @@ export function owe(channel: PayerChannel, holds: readonly PostedHold[]): PayerC
 
 /** Placeholder for an amount whose holds were lost with the payer's ledger. */
 export function carriedOver(payer: string, payee: string, seq: number, amount: bigint): PostedHold {
-  const holdId = createHash('sha256')
-    .update(`nightshift/carried/1\0${payer}\0${payee}\0${seq}`)
-    .digest('hex')
-    .slice(0, 32)
+  const holdId = createSha256().update(`nightshift/carried/1\0${payer}\0${payee}\0${seq}`).digest('hex').slice(0, 32)
   return { holdId, amount }
 }
 

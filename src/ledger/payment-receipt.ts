@@ -1,6 +1,7 @@
-import { createHash } from 'node:crypto'
 import { type Static, Type } from '@sinclair/typebox'
 import { Value } from '@sinclair/typebox/value'
+import { Buffer } from '#buffer'
+import { sha256Hex } from '#crypto'
 import { NightshiftError } from '../model/errors.ts'
 import { closed, Count, PeerId, Sha256 } from '../model/files.ts'
 import type { Signer } from '../model/services.ts'
@@ -57,7 +58,7 @@ export interface SignedReceipt {
 
 /** The one channel from a payer to a payee, hex. */
 export function channelId(payer: string, payee: string): string {
-  return createHash('sha256').update(`nightshift/channel/1\0${payer}\0${payee}`).digest('hex')
+  return sha256Hex(`nightshift/channel/1\0${payer}\0${payee}`)
 }
 
 export function signReceipt(receipt: Receipt, signer: Signer): SignedReceipt {

@@ -1,5 +1,6 @@
-import { createHash } from 'node:crypto'
 import { type SchemaOptions, type TUnsafe, Type } from '@sinclair/typebox'
+import { Buffer } from '#buffer'
+import { createSha256 } from '#crypto'
 import { errorMessage } from './errors.ts'
 import { LIMITS } from './limits.ts'
 import { checkRelativePath, comparePaths, pathProblem } from './paths.ts'
@@ -51,10 +52,7 @@ interface RunResult {
  * big-endian.
  */
 export function resultHash({ exitCode, files }: RunResult): string {
-  const hash = createHash('sha256')
-    .update('nightshift/result/1\0')
-    .update(uint32(exitCode))
-    .update(uint32(files.length))
+  const hash = createSha256().update('nightshift/result/1\0').update(uint32(exitCode)).update(uint32(files.length))
   for (const file of [...files].sort((a, b) => comparePaths(a.path, b.path))) {
     const path = Buffer.from(file.path)
     hash.update(uint32(path.length)).update(path).update(uint64(file.size)).update(Buffer.from(file.sha256, 'hex'))
@@ -79,7 +77,7 @@ function uint64(value: number): Buffer {
  */
 export function bundleKey(files: readonly FileRef[]): string {
   const sorted = [...files].sort((a, b) => comparePaths(a.path, b.path))
-  return createHash('sha256')
+  return createSha256()
     .update(JSON.stringify(sorted.map(({ path, sha256, size }) => ({ path, sha256, size }))))
     .digest('hex')
 }

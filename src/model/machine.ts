@@ -1,5 +1,6 @@
-import { createHash } from 'node:crypto'
 import { type Static, Type } from '@sinclair/typebox'
+import { sha256Hex } from '#crypto'
+import { architecture } from '#system'
 import { closed, Sha256 } from './files.ts'
 import type { ToolNeeds } from './machine-tools.ts'
 import type { Reason } from './reasons.ts'
@@ -211,7 +212,7 @@ const NODE_ARCH: Readonly<Record<string, string>> = {
 }
 
 /** Converts Node's architecture name to OCI's. */
-export function imageArchitecture(arch: string = process.arch): string {
+export function imageArchitecture(arch: string = architecture()): string {
   return Object.entries(NODE_ARCH).find(([, name]) => name === arch)?.[0] ?? arch
 }
 
@@ -271,9 +272,7 @@ function gpuClass(gpus: readonly Gpu[]): string {
     .map(({ model, driver = '' }) => `${model} ${driver}`)
     .sort()
     .join(',')
-  return (
-    `${gpus.length} ${gpus[0]?.model.slice(0, 40) ?? ''} ` + createHash('sha256').update(all).digest('hex').slice(0, 12)
-  )
+  return `${gpus.length} ${gpus[0]?.model.slice(0, 40) ?? ''} ` + sha256Hex(all).slice(0, 12)
 }
 
 /** Sandbox isolation levels, strongest first. */

@@ -18,6 +18,9 @@ export interface Store {
   close: () => Promise<void>
 }
 
+/** Blobs up to this size are stored in the database, larger ones as files. */
+export const SMALL_BLOB_BYTES = 16 * 1024
+
 export interface PutOptions {
   /** SHA-256 the content must have, else NS_E_BLOB_CORRUPT and nothing is stored */
   readonly expect?: string

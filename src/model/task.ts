@@ -1,5 +1,5 @@
-import { createHash } from 'node:crypto'
 import { type Static, Type } from '@sinclair/typebox'
+import { sha256Hex } from '#crypto'
 import { type BlockKind, type Network, NetworkSchema, type Platform, PLATFORMS, WantedGpus } from './block.ts'
 import { bundleKey, Choice, closed, type FileRef, FileRefSchema, Sha256 } from './files.ts'
 import { chunkTaskId, JOB_ID_PATTERN, newJobId } from './ids.ts'
@@ -372,7 +372,7 @@ export function provenanceHashesOf({
 }: Pick<TaskSpec, 'params' | 'container'> & { readonly files: readonly FileRef[] }): ProvenanceHashes {
   return {
     appHash: bundleKey(files),
-    paramsHash: createHash('sha256').update(params).digest('hex'),
+    paramsHash: sha256Hex(params),
     ...(container === undefined ? {} : { imageDigest: container.image.config.sha256 })
   }
 }

@@ -1,4 +1,6 @@
 import type { Connection, Libp2p } from '@libp2p/interface'
+import { Buffer } from '#buffer'
+import { unref } from '#timers'
 import { asNightshiftError, errorMessage, NightshiftError } from '../model/errors.ts'
 import { LIMITS } from '../model/limits.ts'
 import type { BlobRef, BlobStore } from '../model/services.ts'
@@ -244,7 +246,7 @@ class BlobStreamPool {
   constructor(node: Libp2p) {
     this.#node = node
     this.#timer = setInterval(() => this.#closeIdle(performance.now() - STREAM_IDLE_MS / 2), STREAM_IDLE_MS / 4)
-    this.#timer.unref()
+    unref(this.#timer)
   }
 
   /** Acquires a stream, waiting while all are busy. The caller must release or discard it. */

@@ -1,5 +1,6 @@
-import { open } from 'node:fs/promises'
 import type { Connection, Libp2p, Stream } from '@libp2p/interface'
+import { Buffer } from '#buffer'
+import { readFileAt } from '#system'
 import { Limiter, type ReleaseReservation } from '../util/limits/limiter.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { LIMITS } from '../model/limits.ts'
@@ -319,10 +320,5 @@ class BlobCursor {
  * any quota.
  */
 async function readBlock(path: string | undefined, buffer: Buffer, offset: number, length: number): Promise<Block> {
-  const file = path === undefined ? undefined : await open(path, 'r')
-  try {
-    return { buffer, start: 0, end: (await file?.read(buffer, 0, length, offset))?.bytesRead ?? 0 }
-  } finally {
-    await file?.close()
-  }
+  return { buffer, start: 0, end: path === undefined ? 0 : await readFileAt(path, buffer, offset, length) }
 }

@@ -1,6 +1,7 @@
-import { randomBytes } from 'node:crypto'
 import { type DialProtocolOptions, type DialTarget, serviceCapabilities, type Stream } from '@libp2p/interface'
 import type { PingComponents, Ping } from '@libp2p/ping'
+import { Buffer } from '#buffer'
+import { randomBytes } from '#crypto'
 import { deadline, Watchdog } from '../util/deadline.ts'
 import { PeerFault } from './peer-faults.ts'
 import { finish, StreamReader, toError, write } from './stream-io.ts'
@@ -50,7 +51,7 @@ export class Pings implements Ping {
       const reader = new StreamReader(stream, READ_AHEAD_BYTES)
       const start = performance.now()
       await write(stream, sent, signal)
-      const isSame = sent.equals(await reader.readExactly(PING_BYTES, signal))
+      const isSame = Buffer.compare(sent, await reader.readExactly(PING_BYTES, signal)) === 0
       const ms = performance.now() - start
       if (!isSame) throw new PeerFault('MISBEHAVED', 'the peer answered a ping with something else')
       await finish(stream, signal)

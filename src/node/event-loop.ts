@@ -1,3 +1,4 @@
+import { soon } from '#timers'
 import { asNightshiftError } from '../model/errors.ts'
 import { LIMITS } from '../model/limits.ts'
 import type { Store, Write } from '../model/services.ts'
@@ -150,7 +151,7 @@ export class EventLoop<E, T extends { writes: () => Write[] }> {
   }
 
   #wake(): void {
-    this.#running ??= new Promise<void>(resolve => setImmediate(resolve))
+    this.#running ??= new Promise<void>(resolve => soon(resolve))
       .then(async () => await this.#drain())
       .catch((error: unknown) => this.#fail(asNightshiftError(error)))
       .finally(() => {
@@ -169,7 +170,7 @@ export class EventLoop<E, T extends { writes: () => Write[] }> {
         throw error
       }
       // yield explicitly: a turn without writes never waits for I/O
-      if (this.#queue.length > 0) await new Promise(resolve => setImmediate(resolve))
+      if (this.#queue.length > 0) await new Promise<void>(resolve => soon(resolve))
     }
   }
 

@@ -17,6 +17,7 @@ import { boundsOf } from '../worker/leases.ts'
 import { Admission } from '../worker/owner/admission.ts'
 import { hasNoTrafficLeft } from '../worker/owner/allowance.ts'
 import { imageDenied, runShareOf } from '../worker/owner/restrictions.ts'
+import { runPriceScript } from '../worker/price-script.ts'
 import { coordinatorAccounts, daysOfWork, workerStatus } from '../worker/reports.ts'
 import { type LoadWorkerExtension, type WorkerEvent, WorkerTurn, type TaskResult } from '../worker/state.ts'
 import { TaskRunner } from '../worker/task-runner.ts'
@@ -169,6 +170,7 @@ function startTasks({ options, opened, state, blobs, slots }: WorkerData, shared
     transport,
     runner,
     beforeResult: holdResult,
+    runPriceScript,
     isNeeded,
     post
   })

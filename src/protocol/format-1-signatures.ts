@@ -1,6 +1,6 @@
 // Documents of data format 1 were signed over other bytes. A migration cannot sign for other peers, nor reach exported
 // files, so these encodings stay valid for checking. Nothing new is signed with them.
-import { hash } from 'node:crypto'
+import { sha256Hex } from '#crypto'
 
 /** Fields in the order of their text. */
 const PAYMENT = ['payer', 'payee', 'channel', 'seq', 'cumulative', 'prevHash', 'covers', 'ledger', 'hash']
@@ -29,7 +29,7 @@ export function format1Text(kind: string, content: string | object): string | un
   if (typeof content === 'string')
     return kind === 'payment' && content.startsWith('{"payer":') ? `nightshift/receipt/1\0${content}` : undefined
   return kind === 'checkpoint' && 'accountsRoot' in content
-    ? `nightshift/checkpoint/1\0${hash('sha256', JSON.stringify(content, CHECKPOINT))}`
+    ? `nightshift/checkpoint/1\0${sha256Hex(JSON.stringify(content, CHECKPOINT))}`
     : undefined
 }
 

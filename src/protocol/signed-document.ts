@@ -1,5 +1,6 @@
-import { createHash } from 'node:crypto'
 import canonicalize from 'canonicalize'
+import { Buffer } from '#buffer'
+import { sha256Hex } from '#crypto'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { Signer } from '../model/services.ts'
 import { format1Alternative, format1Text } from './format-1-signatures.ts'
@@ -57,7 +58,7 @@ export function isSignedBy(
 
 /** Hex SHA-256 of what is signed. */
 export function documentHash(kind: DocumentKind, content: Content): string {
-  return createHash('sha256').update(signedBytes(kind, content)).digest('hex')
+  return sha256Hex(signedBytes(kind, content))
 }
 
 function signedBytes(kind: DocumentKind, content: Content): Buffer {

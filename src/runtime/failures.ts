@@ -1,6 +1,5 @@
 import { LIMITS } from '../model/limits.ts'
 import type { FailedOutcome, FailureClass, FailureCode, Limits, CacheOverflow } from '../model/task.ts'
-import { RESERVE_BYTES } from '../fs/disk-reserve.ts'
 
 /** Why a task failed, before usage and logs are known. */
 export interface Failure {
@@ -103,7 +102,7 @@ export function withoutRun(failure: Failure): FailedOutcome {
 }
 
 export function resultQuotaFailure(what: ExceededQuota, limits: Limits): Failure {
-  if (what === 'disk') return diskFull(Math.floor(RESERVE_BYTES / 1024 ** 2))
+  if (what === 'disk') return diskFull(Math.floor(LIMITS.diskReserveBytes / 1024 ** 2))
   if (what === 'cache' || what === 'cache-evicted') {
     const message =
       `USER_CACHE_DIR was emptied: caches may take ${size(limits.cacheBytes ?? 0)} on this machine, and must be ` +

@@ -3,7 +3,13 @@ import { createReadStream } from 'node:fs'
 import { type FileHandle, link, lstat, mkdir, open, readdir, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
-import type { BlobRef, DurableBlobStore, FileContent, PutOptions } from '../model/services.ts'
+import {
+  type BlobRef,
+  type DurableBlobStore,
+  type FileContent,
+  type PutOptions,
+  SMALL_BLOB_BYTES
+} from '../model/services.ts'
 import { ByteQueue } from '../util/byte-queue.ts'
 import { DiskReserve, noSpace } from '../fs/disk-reserve.ts'
 import { fsyncDirectory, moveByHardLink } from '../fs/replace-file.ts'
@@ -14,8 +20,6 @@ import { BLOB_KEY, SmallBlobs } from './small-blobs.ts'
 import { RootedDir } from '../fs/rooted-dir.ts'
 import { hashStream } from '../util/stream-hash.ts'
 
-/** Blobs up to this size are stored in the database, larger ones as files. */
-export const SMALL_BLOB_BYTES = 16 * 1024
 /** Disk overhead of the records that reference a blob, which dominates with millions of tiny chunks. */
 const RECORD_BYTES = 1024
 

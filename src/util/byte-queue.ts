@@ -1,5 +1,5 @@
-import { Buffer } from '#buffer'
 import type { Uint8ArrayList } from 'uint8arraylist'
+import { Buffer } from '#buffer'
 
 /** Smaller buffers are coalesced, since their overhead can be 100 times their size. */
 const SHORT_BYTES = 256

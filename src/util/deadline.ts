@@ -1,4 +1,4 @@
-import { setMaxListeners } from 'node:events'
+import { expectManyListeners, type IdleTimer, idleTimer } from '#timers'
 
 /** Longer delays overflow and fire immediately. */
 const MAX_TIMER_MS = 2 ** 31 - 1
@@ -16,7 +16,7 @@ export class Watchdog {
   readonly #controller = new AbortController()
   readonly #parents: readonly AbortSignal[]
   /** The event loop holds the timer and the timer holds this object, so it cannot be collected before it fires. */
-  readonly #timer: NodeJS.Timeout
+  readonly #timer: IdleTimer
 
   /**
    * @param ms maximum time without progress
@@ -24,7 +24,7 @@ export class Watchdog {
    */
   constructor(ms: number, why: () => Error, ...parents: readonly AbortSignal[]) {
     this.#parents = parents
-    this.#timer = setTimeout(() => this.#abort(why()), Math.min(ms, MAX_TIMER_MS)).unref()
+    this.#timer = idleTimer(() => this.#abort(why()), Math.min(ms, MAX_TIMER_MS))
     if (parents.length > 0) expectManyListeners(...parents)
     const aborted = parents.find(parent => parent.aborted)
     if (aborted !== undefined) this.#abort(aborted.reason)
@@ -37,12 +37,12 @@ export class Watchdog {
 
   /** Restarts the timeout. */
   readonly progress = (): void => {
-    this.#timer.refresh()
+    this.#timer.restart()
   }
 
   /** Cancels the watchdog without aborting its signal. */
   readonly close = (): void => {
-    clearTimeout(this.#timer)
+    this.#timer.cancel()
     for (const parent of this.#parents) parent.removeEventListener('abort', this.#onParent)
   }
 
@@ -52,14 +52,6 @@ export class Watchdog {
     this.close()
     this.#controller.abort(reason)
   }
-}
-
-/**
- * Disables the listener leak warning: a node's shutdown signal has one listener per deadline or transfer. Uses
- * Infinity because `fetch` on Node 20 rejects a signal whose limit is 0.
- */
-export function expectManyListeners(...signals: readonly AbortSignal[]): void {
-  setMaxListeners(Infinity, ...signals)
 }
 
 function timeoutError(): Error {

@@ -1,4 +1,4 @@
-import { setTimeout as delay } from 'node:timers/promises'
+import { delay } from '#timers'
 import { Limiter } from './limits/limiter.ts'
 import { RateLimiter } from './limits/rate.ts'
 import { LIMITS } from '../model/limits.ts'
@@ -24,7 +24,7 @@ export class DocumentRates {
       signal.throwIfAborted()
       const now = performance.now()
       const waitMs = this.#hosts.of(host, now).take(bytes + OVERHEAD_BYTES, now)
-      if (waitMs > 0) await delay(waitMs, undefined, { signal })
+      if (waitMs > 0) await delay(waitMs, signal)
     } finally {
       release?.()
     }

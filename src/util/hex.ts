@@ -1,3 +1,5 @@
+import { Buffer } from '#buffer'
+
 export function hex(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString('hex')
 }

@@ -1,8 +1,8 @@
-import { setImmediate, setTimeout } from 'node:timers/promises'
+import { delay, yieldToIo } from '#timers'
 import { Limiter } from './limits/limiter.ts'
 
 export async function rest(ms: number): Promise<void> {
-  await setTimeout(ms)
+  await delay(ms)
 }
 
 /** How long a loop may run before yielding. */
@@ -20,7 +20,7 @@ export class TimeSlicer {
   /** Call on each iteration. */
   async yieldIfDue(): Promise<void> {
     if (performance.now() - this.#sliceStart < SLICE_MS) return
-    this.#pendingYield ??= setImmediate().then(() => {
+    this.#pendingYield ??= yieldToIo().then(() => {
       this.#pendingYield = undefined
       this.#sliceStart = performance.now()
     })
@@ -43,7 +43,7 @@ export async function acquireParsePermit(length: number, signal = new AbortContr
   if (release === undefined) throw signal.reason
   const start = performance.now()
   // The caller has finished parsing by the next turn.
-  void setImmediate().then(async () => {
+  void yieldToIo().then(async () => {
     await rest(performance.now() - start)
     release()
   })

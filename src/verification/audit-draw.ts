@@ -1,3 +1,4 @@
+import { Buffer } from '#buffer'
 import { sha256Parts } from '../model/sha256.ts'
 import type { AttemptId } from '../model/task.ts'
 import { fromHex } from '../util/hex.ts'

@@ -1,4 +1,5 @@
-import { createHash, timingSafeEqual } from 'node:crypto'
+import { Buffer } from '#buffer'
+import { createSha256, timingSafeEqual } from '#crypto'
 import type { Signer } from '../model/services.ts'
 import type { AttemptId, ProvenanceHashes } from '../model/task.ts'
 import { isSignedBy, signDocument } from '../protocol/signed-document.ts'
@@ -14,7 +15,7 @@ export function commitment(attempt: AttemptId, worker: string, resultHash: Uint8
   const numbers = Buffer.alloc(8)
   numbers.writeUInt32BE(attempt.chunk, 0)
   numbers.writeUInt32BE(attempt.epoch, 4)
-  return createHash('sha256')
+  return createSha256()
     .update(TAG)
     .update(attempt.jobId)
     .update('\0')

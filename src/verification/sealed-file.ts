@@ -1,6 +1,7 @@
-import { createHash } from 'node:crypto'
 import type { Static, TSchema } from '@sinclair/typebox'
 import type { TypeCheck } from '@sinclair/typebox/compiler'
+import { Buffer } from '#buffer'
+import { sha256Hex } from '#crypto'
 import type { Signer } from '../model/services.ts'
 import { sha256Parts } from '../model/sha256.ts'
 import { isSignedBy, signDocument } from '../protocol/signed-document.ts'
@@ -69,7 +70,7 @@ export function statementIsSigned(
 
 /** Hex hash of a recipe's text. */
 export function textHash(text: string): string {
-  return createHash('sha256').update(text).digest('hex')
+  return sha256Hex(text)
 }
 
 /** Parses a line; `changed` means a checksum mismatch. Undefined if it has no checksum. */

@@ -1,4 +1,4 @@
-import { createHash } from 'node:crypto'
+import { createSha256 } from '#crypto'
 import type { Calibrations } from '../market/estimate.ts'
 import { type Block, resultCheckerOf, usesBuiltinComparator } from '../model/block.ts'
 import { comparePaths } from '../model/paths.ts'
@@ -383,7 +383,7 @@ export function appClass(
   const rules = usesBuiltinComparator(manifest) ? [manifest.compare ?? {}] : []
   const own = [tolerance === 0 ? undefined : tolerance, compare, determinism].filter(it => it !== undefined)
   const comparing = [...rules, ...own]
-  const hash = createHash('sha256')
+  const hash = createSha256()
     .update('nightshift/app-class/1\0')
     .update(
       JSON.stringify([manifest.platform, manifest.entrypoint, imageDigest ?? '', content, ...checking, ...comparing])

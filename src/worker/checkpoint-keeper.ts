@@ -1,4 +1,4 @@
-import { createHash } from 'node:crypto'
+import { sha256Hex } from '#crypto'
 import type { DurableBlobStore } from '../model/services.ts'
 import type { CheckpointKeeper } from '../runtime/checkpoints/checkpointed-run.ts'
 import type { ContentLocks } from '../storage/content-locks.ts'
@@ -62,5 +62,5 @@ export function checkpointingOf(
 
 /** The spec covers the app's files, parameters and image. */
 function identityOf({ spec, input, chunkSeed }: LeasedTask): string {
-  return createHash('sha256').update(`${spec.sha256} ${input.sha256} ${chunkSeed}`).digest('hex')
+  return sha256Hex(`${spec.sha256} ${input.sha256} ${chunkSeed}`)
 }

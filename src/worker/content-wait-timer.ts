@@ -1,3 +1,4 @@
+import { unref } from '#timers'
 import type { ContentWait } from './attempts.ts'
 import { LATE_MS } from './owner/admission.ts'
 
@@ -21,9 +22,11 @@ export class ContentWaitTimer {
   }
 
   #after(ms: number, wait: ContentWait): NodeJS.Timeout {
-    return setTimeout(() => {
-      this.#hasNotified = true
-      this.#notify(wait)
-    }, ms).unref()
+    return unref(
+      setTimeout(() => {
+        this.#hasNotified = true
+        this.#notify(wait)
+      }, ms)
+    )
   }
 }

@@ -9,19 +9,19 @@ import type { ContentLocks } from '../storage/content-locks.ts'
 import type { ContentProvenance } from '../storage/content-provenance.ts'
 import { abortable } from '../util/deadline.ts'
 import { hex } from '../util/hex.ts'
-import { type Logger, RateLimitedLog } from '../util/logger.ts'
+import { RateLimitedLog } from '../util/rate-limited-log.ts'
+import type { Logger } from '../util/logger.ts'
 import type { LeasedTask } from './attempts.ts'
 import type { Admission, AdmissionLimits } from './owner/admission.ts'
 import type { Allowance } from './owner/allowance.ts'
-import { runPriceScript } from './price-script.ts'
-import type { PriceRequest } from './pricing.ts'
+import type { PriceRequest, PriceResponse } from './pricing.ts'
 import { type WorkerEvent, type WorkerState, type WorkerTurn, type TaskResult } from './state.ts'
 import type { TaskHook, TaskRunner } from './task-runner.ts'
 
 interface EffectServices {
   readonly blobs: DurableBlobStore
   readonly locks: ContentLocks
-  readonly transport: Transport
+  readonly transport: Pick<Transport, 'send' | 'disconnect'>
   readonly runner: TaskRunner
   readonly admission: Admission
   readonly executors: ReadonlyMap<string, Executor>
@@ -29,6 +29,8 @@ interface EffectServices {
   readonly log: Logger
   /** awaited between the end of a task and its report */
   readonly beforeResult?: (result: TaskResult) => Promise<void>
+  /** needed if the owner's rules can name a price script */
+  readonly runPriceScript?: (question: PriceRequest, signal: AbortSignal) => Promise<PriceResponse>
   /** whether an attempt references this blob */
   readonly isNeeded: (sha256: string, size?: number) => boolean
   readonly post: (event: WorkerEvent) => void
@@ -158,6 +160,8 @@ export class WorkerEffectRunner {
   }
 
   #askPrice(question: PriceRequest): void {
+    const { runPriceScript } = this.#services
+    if (runPriceScript === undefined) return
     const asked = runPriceScript(question, this.#closing.signal).then(answer => {
       this.#priceScripts.delete(asked)
       this.#services.post({ kind: 'priced', key: question.key, answer })

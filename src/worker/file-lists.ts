@@ -1,3 +1,4 @@
+import { Buffer } from '#buffer'
 import type { FileRef } from '../model/files.ts'
 
 /** Larger file lists are sent as a blob. */

@@ -1,5 +1,6 @@
 import { Value } from '@sinclair/typebox/value'
-import { blobInputs } from '../data/blocks/task-files.ts'
+import { Buffer } from '#buffer'
+import { blobInputs } from '../data/blocks/task-inputs.ts'
 import { Limiter } from '../util/limits/limiter.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { bundleKey, totalSize } from '../model/files.ts'
@@ -12,7 +13,7 @@ import {
   TaskSpecSchema
 } from '../model/task.ts'
 import { MIB } from '../model/units.ts'
-import { SMALL_BLOB_BYTES } from '../storage/blob-store.ts'
+import { SMALL_BLOB_BYTES } from '../model/services.ts'
 import { DocumentRates } from '../util/document-rates.ts'
 import { isObject } from '../util/json.ts'
 import { SharedLoad } from '../util/shared-load.ts'

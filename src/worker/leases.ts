@@ -1,5 +1,4 @@
 import { chargedFor, isNew, recordOf } from './billing/accounts.ts'
-import { BUNDLE_LIMITS } from '../data/blocks/block-directory.ts'
 import { Limiter } from '../util/limits/limiter.ts'
 import type { TokenBucket } from '../util/limits/rate.ts'
 import { fileListProblem } from '../model/files.ts'
@@ -356,8 +355,8 @@ export function specExcess({ limits, files }: TaskSpec, bounds: TaskBounds): str
   for (const [what, wanted, max] of asked)
     if (wanted > max) return `it asks for ${wanted} ${what}, this worker lends ${max}`
   const problem = fileListProblem(files, {
-    outputFiles: BUNDLE_LIMITS.files,
-    outputBytes: Math.min(BUNDLE_LIMITS.bytes, bounds.diskMiB * MIB)
+    outputFiles: LIMITS.appFiles,
+    outputBytes: Math.min(LIMITS.appBytes, bounds.diskMiB * MIB)
   })
   return problem === undefined ? undefined : `its app directory ${problem}`
 }

@@ -1,3 +1,4 @@
+import { Buffer } from '#buffer'
 import { recordOf } from './billing/accounts.ts'
 import { payFor, unpaidFor } from '../market/pricing.ts'
 import { NightshiftError } from '../model/errors.ts'

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import wabt from 'wabt'
 import { LogCapture } from '../../src/runtime/log-capture.ts'
-import { RunClock } from '../../src/runtime/run-watch.ts'
+import { RunClock } from '../../src/runtime/run-clock.ts'
 import { detectIsolation } from '../../src/runtime/sandbox/isolation.ts'
 import { RunnerProcess } from '../../src/runtime/sandbox/runner-process.ts'
 import { createWasmExecutor } from '../../src/runtime/wasm/wasm-executor.ts'

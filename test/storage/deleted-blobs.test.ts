@@ -4,7 +4,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { dirSize } from '../../src/runtime/hardware/usage.ts'
-import { openBlobStore, SMALL_BLOB_BYTES } from '../../src/storage/blob-store.ts'
+import { SMALL_BLOB_BYTES } from '../../src/model/services.ts'
+import { openBlobStore } from '../../src/storage/blob-store.ts'
 
 it.each([
   { when: 'immediately', count: 1040, restarts: false },

@@ -1,14 +1,19 @@
-import { createHash, createPrivateKey, createPublicKey, type KeyObject, sign, verify } from 'node:crypto'
+import { ed25519 } from '@noble/curves/ed25519.js'
+import { ed25519Signer, ed25519Verifier, sha256Bytes } from '#crypto'
 import type { Signer } from '../../src/model/services.ts'
-import { signingKey } from '../../src/protocol/signing.ts'
 
-const keys = new Map<string, { readonly own: KeyObject; readonly all: KeyObject }>()
+interface Key {
+  readonly sign: ReturnType<typeof ed25519Signer>
+  readonly verify: ReturnType<typeof ed25519Verifier>
+}
 
-function keyOf(name: string) {
+const keys = new Map<string, Key>()
+
+function keyOf(name: string): Key {
   const known = keys.get(name)
   if (known !== undefined) return known
-  const own = signingKey(createHash('sha256').update(`test key of ${name}`).digest())
-  const made = { own: createPrivateKey(own.export({ type: 'pkcs8', format: 'pem' })), all: createPublicKey(own) }
+  const seed = sha256Bytes(`test key of ${name}`)
+  const made = { sign: ed25519Signer(seed), verify: ed25519Verifier(ed25519.getPublicKey(seed)) }
   keys.set(name, made)
   return made
 }
@@ -17,7 +22,7 @@ function keyOf(name: string) {
 export function namedSigner(name: string): Signer {
   return {
     self: name,
-    sign: bytes => new Uint8Array(sign(null, bytes, keyOf(name).own)),
-    verify: (peer, bytes, signature) => signature.length === 64 && verify(null, bytes, keyOf(peer).all, signature)
+    sign: bytes => keyOf(name).sign(bytes),
+    verify: (peer, bytes, signature) => signature.length === 64 && keyOf(peer).verify(bytes, signature)
   }
 }

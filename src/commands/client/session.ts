@@ -1,6 +1,6 @@
+import { expectManyListeners } from '#timers'
 import { type FileRange, type Operation, readRange } from '../../fs/operations.ts'
 import type { LostTime } from '../../model/command.ts'
-import { expectManyListeners } from '../../util/deadline.ts'
 import type { Committer } from './committer.ts'
 import { type Effect, isIntact, type StoredCommandOutcome, NO_RESULT } from './journal.ts'
 import type { PlannedTask } from './tasks.ts'

@@ -1,4 +1,4 @@
-import type { EnvironmentInput } from '../../data/blocks/task-files.ts'
+import type { EnvironmentInput } from '../../data/blocks/task-inputs.ts'
 import { formatByc } from '../../model/bytechip.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'

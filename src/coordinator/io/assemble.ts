@@ -1,4 +1,5 @@
-import { blobInputs, FILE_BYTES, layoutResults, resultsIndex, tooManyResults } from '../../data/blocks/task-files.ts'
+import { blobInputs } from '../../data/blocks/task-inputs.ts'
+import { FILE_BYTES, layoutResults, resultsIndex, tooManyResults } from '../../data/blocks/task-files.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
 import { isolatedAssembler } from '../../data/engines/process/engine-process.ts'
 import { type Warn, Warnings } from '../../data/engines/warnings.ts'

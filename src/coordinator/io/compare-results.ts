@@ -12,7 +12,7 @@ import { engineLimits } from './run-engine.ts'
 import { runBlock } from './run-block.ts'
 import { appLimits } from '../scheduling/task.ts'
 import type { CoordinatorEffect } from '../effects.ts'
-import { blobInputs } from '../../data/blocks/task-files.ts'
+import { blobInputs } from '../../data/blocks/task-inputs.ts'
 
 /** Starting the comparator may take longer than a very short task. */
 const MIN_TIMEOUT_S = 60

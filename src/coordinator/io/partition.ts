@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto'
-import { blobInputs, chunkFiles, noChunks } from '../../data/blocks/task-files.ts'
+import { blobInputs } from '../../data/blocks/task-inputs.ts'
+import { chunkFiles, noChunks } from '../../data/blocks/task-files.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
 import { isolatedPartitioner } from '../../data/engines/process/engine-process.ts'
 import { type Warn, Warnings } from '../../data/engines/warnings.ts'

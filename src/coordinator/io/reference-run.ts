@@ -5,7 +5,7 @@ import {
   resultCheckerLimits,
   type RunChecker
 } from '../../data/blocks/result-checker.ts'
-import { blobInputs, type EnvironmentInput } from '../../data/blocks/task-files.ts'
+import { blobInputs, type EnvironmentInput } from '../../data/blocks/task-inputs.ts'
 import { resultCheckerOf } from '../../model/block.ts'
 import { asNightshiftError } from '../../model/errors.ts'
 import { fileListProblem, type FileRef, resultHash } from '../../model/files.ts'

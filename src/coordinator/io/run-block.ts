@@ -1,4 +1,4 @@
-import { blobInputs, blockEnvironment, type EnvironmentInput } from '../../data/blocks/task-files.ts'
+import { blobInputs, blockEnvironment, type EnvironmentInput } from '../../data/blocks/task-inputs.ts'
 import { asThroughTask } from '../../data/compare/through.ts'
 import { cancelledFailure, withoutRun } from '../../runtime/failures.ts'
 import { type Block, checkpointSettingsOf, secretsOf } from '../../model/block.ts'

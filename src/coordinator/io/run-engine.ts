@@ -1,5 +1,5 @@
 import { PARAMS_VALIDATOR_PROGRAM } from '../../data/blocks/params.ts'
-import { blockEnvironment, type EnvironmentInput } from '../../data/blocks/task-files.ts'
+import { blockEnvironment, type EnvironmentInput } from '../../data/blocks/task-inputs.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
 import { checkPart, PROGRAM_ENTRY, programBundle, programOfEngine } from '../../data/engines/optional-dependencies.ts'
 import { ENGINE_PROCESS, type ProcessLimits } from '../../data/engines/process/engine-process.ts'

@@ -16,10 +16,10 @@ import {
   UploadPartCommand
 } from '@aws-sdk/client-s3'
 import { Upload } from '@aws-sdk/lib-storage'
+import { expectManyListeners } from '#timers'
 import { NightshiftError } from '../../model/errors.ts'
 import { acquireParsePermit } from '../../util/time-slicing.ts'
 import { collectBytes } from '../../util/byte-queue.ts'
-import { expectManyListeners } from '../../util/deadline.ts'
 import { skipBytes } from '../../util/skip-bytes.ts'
 import { type Bucket, bucketStore, type BucketRefusal } from './bucket.ts'
 import type { ResolvedLocation } from './locations.ts'

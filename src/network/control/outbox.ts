@@ -1,4 +1,5 @@
 import type { Stream } from '@libp2p/interface'
+import { soon } from '#timers'
 import { LIMITS } from '../../model/limits.ts'
 import { Frame } from '../../protocol/control.ts'
 import { Watchdog } from '../../util/deadline.ts'
@@ -34,7 +35,7 @@ export class Outbox {
   /** includes the batch in flight, which is retained until fully sent */
   #memoryBytes = 0
   #flushing = false
-  #next: NodeJS.Immediate | undefined
+  #cancelFlush: (() => void) | undefined
 
   constructor(init: OutboxInit) {
     this.#init = init
@@ -68,21 +69,21 @@ export class Outbox {
 
   /** Flushes without waiting for the end of the turn, by which time the stream may be closed. */
   flushNow(): void {
-    if (this.#next === undefined) return
-    clearImmediate(this.#next)
+    if (this.#cancelFlush === undefined) return
+    this.#cancelFlush()
     void this.#flush()
   }
 
   #schedule(): void {
     this.#flushing = true
-    this.#next = setImmediate(() => {
+    this.#cancelFlush = soon(() => {
       void this.#flush()
     })
   }
 
   async #flush(): Promise<void> {
     const { stream, countFrame, signal, onError } = this.#init
-    this.#next = undefined
+    this.#cancelFlush = undefined
     try {
       let next = 0
       const [batch, batchBytes] = [this.#waiting, this.#memoryBytes]

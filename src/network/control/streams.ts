@@ -1,5 +1,5 @@
-import { setTimeout as delay } from 'node:timers/promises'
 import type { Connection, Libp2p, Stream } from '@libp2p/interface'
+import { delay, unref } from '#timers'
 import { asNightshiftError, errorMessage } from '../../model/errors.ts'
 import type { Random } from '../../model/services.ts'
 import type { Hello, Message } from '../../protocol/control.ts'
@@ -147,10 +147,12 @@ export class ControlStreams {
 
   /** A man in the middle could suppress the close, leaving a dead connection as the route to the peer. */
   #closeUnlessReopened(connection: Connection): void {
-    setTimeout(() => {
-      if (![...this.#running].some(session => session.connection === connection))
-        connection.abort(new Error('the peer has not opened its control stream again'))
-    }, OPEN_TIMEOUT_MS).unref()
+    unref(
+      setTimeout(() => {
+        if (![...this.#running].some(session => session.connection === connection))
+          connection.abort(new Error('the peer has not opened its control stream again'))
+      }, OPEN_TIMEOUT_MS)
+    )
   }
 
   async #keepOpen(connection: Connection): Promise<void> {
@@ -175,7 +177,7 @@ export class ControlStreams {
       }
       failures = performance.now() - openedAt > REOPEN.maxMs ? 1 : failures + 1
       const wait = backoff(REOPEN, failures, this.#init.random.fraction())
-      await delay(wait, undefined, { signal: this.#stop.signal }).catch(() => undefined)
+      await delay(wait, this.#stop.signal).catch(() => undefined)
     }
   }
 

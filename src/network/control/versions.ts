@@ -1,4 +1,5 @@
-import { hash } from 'node:crypto'
+import { Buffer } from '#buffer'
+import { sha256Bytes } from '#crypto'
 import type { Signer } from '../../model/services.ts'
 import { PeerFault } from '../peer-faults.ts'
 
@@ -27,9 +28,7 @@ export function firstReleaseRefusal(
   { self, sign }: Pick<Signer, 'self' | 'sign'>
 ): Uint8Array<ArrayBuffer> {
   const hello = Uint8Array.of(0x0a, 4, 0x08, 2, 0x10, 2)
-  const signature = sign(
-    Buffer.concat([Buffer.from(`nightshift/control/1\0${self}${peer}`), hash('sha256', hello, 'buffer')])
-  )
+  const signature = sign(Buffer.concat([Buffer.from(`nightshift/control/1\0${self}${peer}`), sha256Bytes(hello)]))
   return Uint8Array.of(0x0a, hello.length, ...hello, 0x12, signature.length, ...signature)
 }
 

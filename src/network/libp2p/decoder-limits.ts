@@ -4,6 +4,7 @@ import { LengthPrefixedDecoder } from '@libp2p/utils'
 import { CODE_IP4, CODE_P2P, CODE_TCP, type ProtocolCodec, registry, V } from '@multiformats/multiaddr'
 import type { Uint8ArrayList } from 'uint8arraylist'
 // the packages do not export these files
+import { Buffer } from '#buffer'
 import { HopMessage, StopMessage } from '../../../node_modules/@libp2p/circuit-relay-v2/dist/src/pb/index.js'
 import { KeyType, PublicKey } from '../../../node_modules/@libp2p/crypto/dist/src/keys/keys.js'
 import { Identify } from '../../../node_modules/@libp2p/identify/dist/src/pb/message.js'

@@ -7,6 +7,7 @@ import {
   type IdentifyPushComponents
 } from '@libp2p/identify'
 import type { IdentifyResult, Peer, StreamHandler } from '@libp2p/interface'
+import { unref } from '#timers'
 import { TokenBucket } from '../../util/limits/rate.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { hostAt, HostRates } from '../limits/host-rates.ts'
@@ -58,7 +59,7 @@ export function identifyPushService(local: boolean): (components: IdentifyPushCo
       void service.sendPushMessage()
     }
     service.push = async () => {
-      due ??= setTimeout(sendPush, Math.max(OUTBOUND_PUSH_RATE.gatherMs, own.take(1, performance.now()))).unref()
+      due ??= unref(setTimeout(sendPush, Math.max(OUTBOUND_PUSH_RATE.gatherMs, own.take(1, performance.now()))))
       await Promise.resolve()
     }
     const handlePush = service.handleProtocol

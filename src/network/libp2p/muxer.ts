@@ -4,6 +4,8 @@ import type { Connection, MessageStream, Stream } from '@libp2p/interface'
 import type { SendResult } from '@libp2p/utils'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import type { Uint8ArrayList } from 'uint8arraylist'
+import { Buffer } from '#buffer'
+import { unref } from '#timers'
 import { HostRates, type Share } from '../limits/host-rates.ts'
 import { coalesceSmallBuffers } from './decoder-limits.ts'
 import { checkMessages, securedPeer } from './negotiation-limits.ts'
@@ -172,7 +174,7 @@ function cpuMeter({ stream }: Encrypted, share: Share, isRelay: () => boolean): 
       () => isPaused,
       error => stream.abort(error)
     )
-    if (isPaused) timer = setTimeout(() => wait(share.take(0, performance.now())), ms).unref()
+    if (isPaused) timer = unref(setTimeout(() => wait(share.take(0, performance.now())), ms))
     else maxOverrun = MAX_OVERRUN
   }
   const end = (): void => {

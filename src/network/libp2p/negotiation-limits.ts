@@ -3,6 +3,8 @@ import { noise } from '@chainsafe/libp2p-noise'
 import type { MessageStream, Stream } from '@libp2p/interface'
 import type { Libp2pOptions } from 'libp2p'
 import type { Uint8ArrayList } from 'uint8arraylist'
+import { Buffer } from '#buffer'
+import { unref } from '#timers'
 import { DHT_PROTOCOL } from './identify.ts'
 import type { Protector } from './protector.ts'
 import { skipsNetworkKey } from './public-relays.ts'
@@ -132,7 +134,7 @@ export function markRelayCircuit(stream: Stream, onward: Stream = stream): void 
   CIRCUITS.add(stream)
   deferDrainUntilEmpty(stream)
   const end = (): void => {
-    setTimeout(() => onward.abort(new Error('one end has closed the connection')), CLOSE_GRACE_MS).unref()
+    unref(setTimeout(() => onward.abort(new Error('one end has closed the connection')), CLOSE_GRACE_MS))
   }
   for (const event of ['remoteCloseWrite', 'close'] as const) stream.addEventListener(event, end, { once: true })
 }
@@ -153,9 +155,11 @@ function limitBuiltinStream(stream: Stream & Receiver): void {
     if (bytes <= maxBytes || !isBounded()) take(data)
     else stream.abort(new PeerFault('FRAME_TOO_LARGE', `a stream is over the limit of ${maxBytes} bytes`))
   }
-  const timer = setTimeout(() => {
-    if (isBounded()) stream.abort(new PeerFault('DEADLINE_PASSED', 'the peer does not close a stream'))
-  }, STREAM_MS).unref()
+  const timer = unref(
+    setTimeout(() => {
+      if (isBounded()) stream.abort(new PeerFault('DEADLINE_PASSED', 'the peer does not close a stream'))
+    }, STREAM_MS)
+  )
   stream.addEventListener('close', () => clearTimeout(timer), { once: true })
 }
 

@@ -1,4 +1,5 @@
 import type { Connection, Libp2p } from '@libp2p/interface'
+import { unref } from '#timers'
 import { Limiter } from '../../util/limits/limiter.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { Clock } from '../../model/services.ts'
@@ -85,10 +86,12 @@ export class ConnectionSlots {
     // The excess can be more than one, since a known peer becomes untrusted again when it returns its lease.
     for (const one of excessConnections(untrusted, connection))
       this.#close(one, `${MAX_UNTRUSTED} untrusted peers are connected`)
-    setTimeout(() => {
-      if (connection.status === 'open' && !this.#greeted.has(connection))
-        this.#close(connection, `no Hello within ${HELLO_MS / 1000} s`)
-    }, HELLO_MS).unref()
+    unref(
+      setTimeout(() => {
+        if (connection.status === 'open' && !this.#greeted.has(connection))
+          this.#close(connection, `no Hello within ${HELLO_MS / 1000} s`)
+      }, HELLO_MS)
+    )
   }
 
   #closeOldDials(): void {

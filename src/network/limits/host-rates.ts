@@ -1,5 +1,5 @@
-import { setTimeout as delay } from 'node:timers/promises'
 import type { Multiaddr } from '@multiformats/multiaddr'
+import { delay } from '#timers'
 import { type RateLimit, RateLimiter, TokenBucket } from '../../util/limits/rate.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { TimeSlicer } from '../../util/time-slicing.ts'
@@ -113,7 +113,7 @@ export class Throttle {
   /** Charges an amount and resolves when reading may continue. */
   async after(amount: number, signal: AbortSignal): Promise<void> {
     const wait = this.#take(amount, performance.now())
-    if (wait >= 1) await delay(wait, undefined, { signal })
+    if (wait >= 1) await delay(wait, signal)
     else await this.#timeSlicer.yieldIfDue()
   }
 }

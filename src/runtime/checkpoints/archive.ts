@@ -1,26 +1,18 @@
 import { createHash } from 'node:crypto'
 import { type BigIntStats, constants } from 'node:fs'
 import { chmod, lchown, lstat, lutimes, mkdir, open, opendir, readlink, symlink, writeFile } from 'node:fs/promises'
-import { Readable } from 'node:stream'
-import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
-import { ByteQueue, collectBytes } from '../../util/byte-queue.ts'
 import { hasProcfs } from '../processes.ts'
-
-// A checkpoint is one stream: a header, each entry followed by its content, and an end marker. Each of these is a JSON
-// record behind its length. Unlike a result it keeps symlinks, empty directories, modes and modification times, by
-// which programs find their latest state. Names are Latin-1 strings of their bytes, since they need not be UTF-8.
-
-interface Entry {
-  readonly kind: 'directory' | 'file' | 'symlink'
-  readonly path: string
-  readonly mode: number
-  readonly mtimeMs: number
-  readonly size: number
-  readonly target?: string
-}
-
-type ArchiveRecord = Entry | { readonly kind: 'header'; readonly identity: string } | { readonly kind: 'end' }
+import {
+  encodeRecord,
+  type Entry,
+  type Expected,
+  type PackOptions,
+  readChecked,
+  type RecordReader,
+  unusable
+} from './records.ts'
 
 interface Found {
   readonly path: string
@@ -29,19 +21,6 @@ interface Found {
   readonly stats: BigIntStats
 }
 
-export interface PackOptions {
-  /** names the task and its code; only the same identity can unpack the checkpoint */
-  readonly identity: string
-  readonly maxBytes: number
-}
-
-interface Expected extends Pick<PackOptions, 'identity'> {
-  /** of the whole stream */
-  readonly sha256: string
-}
-
-const LENGTH_BYTES = 4
-const MAX_RECORD_BYTES = 64 * 1024
 const MAX_PATH_BYTES = 2048
 const MAX_DEPTH = 64
 const READ_BYTES = 1024 * 1024
@@ -126,13 +105,6 @@ async function* readExactly(path: Buffer, size: number): AsyncGenerator<Uint8Arr
   }
 }
 
-function encodeRecord(record: ArchiveRecord): Buffer {
-  const text = Buffer.from(JSON.stringify(record))
-  const length = Buffer.alloc(LENGTH_BYTES)
-  length.writeUInt32LE(text.length)
-  return Buffer.concat([length, text])
-}
-
 function pathBelow(dir: Buffer, path: string): Buffer {
   return Buffer.concat([dir, Buffer.from(`/${path}`, 'latin1')])
 }
@@ -148,47 +120,6 @@ export async function unpackCheckpoint(
   expected: Expected
 ): Promise<void> {
   await readChecked(data, expected, async reader => await restoreEntries(reader, root))
-}
-
-/** Wraps state that has an encoding of its own, as a checkpoint of one file. */
-export function packOpaque(state: Uint8Array, identity: string): AsyncIterable<Uint8Array> {
-  const entry: Entry = { kind: 'file', path: 'state', mode: 0, mtimeMs: 0, size: state.length }
-  return Readable.from([
-    encodeRecord({ kind: 'header', identity }),
-    encodeRecord(entry),
-    state,
-    encodeRecord({ kind: 'end' })
-  ])
-}
-
-/** The inverse of `packOpaque`. Throws like `unpackCheckpoint`. */
-export async function unpackOpaque(
-  data: AsyncIterable<Uint8Array>,
-  expected: Expected & Pick<PackOptions, 'maxBytes'>
-): Promise<Uint8Array> {
-  return await readChecked(data, expected, async reader => {
-    const entry = await reader.record()
-    if (entry.kind !== 'file') throw unusable('an entry is invalid')
-    return await collectBytes(reader.content(entry.size), expected.maxBytes, () => unusable('it is too large'))
-  })
-}
-
-async function readChecked<T>(
-  data: AsyncIterable<Uint8Array>,
-  { identity, sha256 }: Expected,
-  readEntries: (reader: RecordReader) => Promise<T>
-): Promise<T> {
-  const reader = new RecordReader(data)
-  try {
-    const header = await reader.record()
-    if (header.kind !== 'header') throw unusable('it has no header')
-    if (header.identity !== identity) throw unusable('it is from another version of the app or another input')
-    const read = await readEntries(reader)
-    if ((await reader.digest()) !== sha256) throw unusable('its content is damaged')
-    return read
-  } finally {
-    await reader.close()
-  }
 }
 
 async function restoreEntries(reader: RecordReader, root: string): Promise<void> {
@@ -223,66 +154,4 @@ function isInKnownDirectory(path: unknown, directories: ReadonlyMap<string, Entr
   const slash = path.lastIndexOf('/')
   if (['', '.', '..'].includes(path.slice(slash + 1))) return false
   return slash === -1 || directories.has(path.slice(0, slash))
-}
-
-function unusable(why: string): NightshiftError {
-  return new NightshiftError('NS_E_BLOB_CORRUPT', why)
-}
-
-/** Splits a stream into records and content, and hashes it. */
-class RecordReader {
-  readonly #pieces: AsyncIterator<Uint8Array>
-  readonly #queue = new ByteQueue()
-  readonly #hash = createHash('sha256')
-
-  constructor(data: AsyncIterable<Uint8Array>) {
-    this.#pieces = data[Symbol.asyncIterator]()
-  }
-
-  async record(): Promise<ArchiveRecord> {
-    const length = (await this.#take(LENGTH_BYTES)).readUInt32LE()
-    if (length > MAX_RECORD_BYTES) throw unusable('an entry is invalid')
-    const text = (await this.#take(length)).toString()
-    try {
-      return { ...(JSON.parse(text) as ArchiveRecord) }
-    } catch (error) {
-      throw unusable(`an entry is invalid: ${errorMessage(error)}`)
-    }
-  }
-
-  async *content(size: number): AsyncGenerator<Uint8Array> {
-    for (let left = size; left > 0;) {
-      await this.#require(1)
-      const piece = this.#queue.takeSome(left)
-      left -= piece.length
-      yield piece
-    }
-  }
-
-  /** Reads to the end, and returns the hash of the whole stream. */
-  async digest(): Promise<string> {
-    while (await this.#readMore()) this.#queue.takeAll()
-    return this.#hash.digest('hex')
-  }
-
-  async close(): Promise<void> {
-    await this.#pieces.return?.()
-  }
-
-  async #take(length: number): Promise<Buffer> {
-    await this.#require(length)
-    return Buffer.from(this.#queue.take(length))
-  }
-
-  async #require(length: number): Promise<void> {
-    while (this.#queue.length < length) if (!(await this.#readMore())) throw unusable('it is cut short')
-  }
-
-  async #readMore(): Promise<boolean> {
-    const next = await this.#pieces.next()
-    if (next.done === true) return false
-    this.#hash.update(next.value)
-    this.#queue.append(next.value)
-    return true
-  }
 }

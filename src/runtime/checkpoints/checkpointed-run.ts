@@ -1,3 +1,4 @@
+import { createTaskState } from '#native-tasks'
 import { CHECKPOINT_EXIT_CODE, type CheckpointSettings } from '../../model/checkpoint.ts'
 import { errorMessage } from '../../model/errors.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
@@ -6,7 +7,7 @@ import type { FailedOutcome, RunControl, RunGate, Task, TaskIo, TaskOutcome, Usa
 import { appFailure, cancelledFailure, type Failure, timeoutFailure, withoutRun } from '../failures.ts'
 import { watchPauses } from '../pause-watch.ts'
 import { CheckpointPolicy } from './policy.ts'
-import { createTaskState, type EarlierCheckpoint, type TaskState } from './task-state.ts'
+import type { EarlierCheckpoint, TaskState } from './task-state.ts'
 
 /** Where a task's checkpoints go, and what interrupts it. */
 export interface CheckpointKeeper {

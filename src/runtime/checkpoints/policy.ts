@@ -1,7 +1,5 @@
-import { constants } from 'node:os'
-
 /** A task that one of these has ended was stopped from outside, and did not fail on its checkpoint. */
-const STOP_SIGNALS = ['SIGHUP', 'SIGINT', 'SIGKILL', 'SIGTERM'] as const
+const STOP_SIGNALS = { SIGHUP: 1, SIGINT: 2, SIGKILL: 9, SIGTERM: 15 } as const
 const SIGNAL_EXIT_BASE = 128
 
 /**
@@ -42,7 +40,7 @@ export class CheckpointPolicy {
 
   /** Call after a failure. True, once, if the checkpoint may be at fault, so that the task starts afresh. */
   blamesCheckpoint(exitCode: number | undefined): boolean {
-    const wasStopped = STOP_SIGNALS.some(name => exitCode === SIGNAL_EXIT_BASE + constants.signals[name])
+    const wasStopped = Object.values(STOP_SIGNALS).some(signal => exitCode === SIGNAL_EXIT_BASE + signal)
     if (!this.#isUnproven || this.#hasStartedAfresh || wasStopped) return false
     this.#hasStartedAfresh = true
     this.#isUnproven = false

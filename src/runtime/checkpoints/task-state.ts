@@ -1,8 +1,8 @@
-import { hash } from 'node:crypto'
+import { sha256Hex } from '#crypto'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
-import type { Task, WritableArea } from '../../model/task.ts'
-import { fingerprintOf, packCheckpoint, packOpaque, unpackCheckpoint, unpackOpaque } from './archive.ts'
+import type { Task } from '../../model/task.ts'
+import { packOpaque, unpackOpaque } from './records.ts'
 
 /** A stored checkpoint to start from. */
 export interface EarlierCheckpoint {
@@ -33,65 +33,14 @@ export interface TaskState {
   close: () => Promise<void>
 }
 
-export function createTaskState({ platform }: Task, options: StateOptions): TaskState {
-  return platform === 'host' || platform === 'docker' ? new DirectoryState(options) : new MemoryState(options)
-}
-
-/** A host directory. The executor creates it, since only that knows where its sandboxes may write, and as whom. */
-class DirectoryState implements TaskState {
-  readonly #options: StateOptions
-  #area: WritableArea | undefined
-  initial = ''
-
-  constructor(options: StateOptions) {
-    this.#options = options
-  }
-
-  mountIn(task: Task): Promise<Task> {
-    const { maxBytes, workingBytes } = this.#options
-    return Promise.resolve({
-      ...task,
-      // this raises the limit on the size of one file
-      limits: { ...task.limits, cacheBytes: Math.max(task.limits.cacheBytes ?? 0, maxBytes) },
-      checkpointDir: async create => this.#area ?? (await this.#open(async () => await create(workingBytes)))
-    })
-  }
-
-  async #open(create: () => Promise<WritableArea>): Promise<WritableArea> {
-    const { earlier, identity, onUnusable } = this.#options
-    this.#area = await create()
-    try {
-      if (earlier !== undefined) await unpackCheckpoint(earlier.open(), this.#area.path, { ...earlier, identity })
-    } catch (error) {
-      onUnusable(errorMessage(error))
-      await this.#area.remove()
-      this.#area = await create()
-    }
-    this.initial = await fingerprintOf(this.#area.path)
-    return this.#area
-  }
-
-  async fingerprint(): Promise<string> {
-    return this.#area === undefined ? this.initial : await fingerprintOf(this.#area.path)
-  }
-
-  async *pack(): AsyncGenerator<Uint8Array> {
-    if (this.#area !== undefined) yield* packCheckpoint(this.#area.path, this.#options)
-  }
-
-  async close(): Promise<void> {
-    await this.#area?.remove()
-  }
-}
-
 /** The latest copy that a WebAssembly runner has sent of its in-memory directory. Only runners parse it. */
-class MemoryState implements TaskState {
+export class MemoryState implements TaskState {
   readonly #options: StateOptions
   readonly #maxBytes: number
   /** undefined until it is restored */
   #bytes: Uint8Array | undefined
   #isRefused = false
-  initial = hash('sha256', new Uint8Array())
+  initial = sha256Hex(new Uint8Array())
 
   constructor(options: StateOptions) {
     this.#options = options
@@ -112,7 +61,7 @@ class MemoryState implements TaskState {
     if (earlier === undefined) return new Uint8Array()
     try {
       const bytes = await unpackOpaque(earlier.open(), { ...earlier, identity, maxBytes: this.#maxBytes })
-      this.initial = hash('sha256', bytes)
+      this.initial = sha256Hex(bytes)
       return bytes
     } catch (error) {
       onUnusable(errorMessage(error))
@@ -121,7 +70,7 @@ class MemoryState implements TaskState {
   }
 
   fingerprint(): Promise<string> {
-    if (!this.#isRefused) return Promise.resolve(this.#bytes === undefined ? this.initial : hash('sha256', this.#bytes))
+    if (!this.#isRefused) return Promise.resolve(this.#bytes === undefined ? this.initial : sha256Hex(this.#bytes))
     const why = `it is larger than ${this.#maxBytes} bytes, or has a symlink or an invalid name`
     return Promise.reject(new NightshiftError('NS_E_TOO_LARGE', why))
   }

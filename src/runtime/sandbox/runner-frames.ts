@@ -1,3 +1,4 @@
+import { Buffer } from '#buffer'
 import { NightshiftError } from '../../model/errors.ts'
 import { pathProblem } from '../../model/paths.ts'
 import type { InputFile, Task } from '../../model/task.ts'

@@ -16,7 +16,7 @@ import {
   timeoutFailure
 } from '../failures.ts'
 import { LogCapture } from '../log-capture.ts'
-import { RunClock } from '../run-watch.ts'
+import { RunClock } from '../run-clock.ts'
 import { type DoneReport, FRAME, FRAME_MAX, INLINE_FILE } from '../runner/messages.ts'
 import { ResultStream } from './result-stream.ts'
 import { FrameError, parseDone, parseFile, type TaskMessage } from './runner-frames.ts'

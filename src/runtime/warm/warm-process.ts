@@ -13,7 +13,7 @@ import {
 } from '../failures.ts'
 import { LogCapture } from '../log-capture.ts'
 import { exitFailure } from '../programs/program-outcome.ts'
-import { RunClock } from '../run-watch.ts'
+import { RunClock } from '../run-clock.ts'
 import { ChunkExchange } from './chunk-exchange.ts'
 import {
   encodeChunkRequest,

@@ -1,4 +1,4 @@
-import { setTimeout as delay } from 'node:timers/promises'
+import { delay } from '#timers'
 import { TokenBucket } from './rate.ts'
 
 const BYTES_PER_MEGABIT = 125_000
@@ -25,7 +25,7 @@ class BandwidthCap {
    */
   async take(bytes: number, signal: AbortSignal, onWait?: () => void): Promise<void> {
     for (let leftMs = this.#bucket?.take(bytes, performance.now()) ?? 0; leftMs > 0 && this.isSet; leftMs -= STEP_MS) {
-      await delay(Math.min(leftMs, STEP_MS), undefined, { signal })
+      await delay(Math.min(leftMs, STEP_MS), signal)
       onWait?.()
     }
   }

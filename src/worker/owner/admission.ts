@@ -1,4 +1,4 @@
-import { freemem, totalmem } from 'node:os'
+import { availableMemoryShare } from '#system'
 import { NightshiftError } from '../../model/errors.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
 import type { RunGate } from '../../model/task.ts'
@@ -407,7 +407,7 @@ export class Admission {
   #mayStayInMemory({ needs, hasSlot, isPreempted }: Entry): boolean {
     if (needs?.mayPause !== true || !hasSlot || isPreempted || !this.#isWithinLimits(needs)) return false
     const heldMiB = memoryOf(this.#entries.filter(other => other.hasSlot))
-    return heldMiB <= this.#limits.memoryMiB && freemem() >= MIN_AVAILABLE_MEMORY_SHARE * totalmem()
+    return heldMiB <= this.#limits.memoryMiB && availableMemoryShare() >= MIN_AVAILABLE_MEMORY_SHARE
   }
 
   #withdraw(entry: Entry, why: Reason): void {

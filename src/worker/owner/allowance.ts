@@ -3,7 +3,7 @@ import type { OwnerRules } from '../../model/owner-rules.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
 import { MIN_APP_MEMORY_MIB } from '../../model/task.ts'
 import { GIB } from '../../model/units.ts'
-import { scheduleAt } from './settings.ts'
+import { scheduleAt } from './schedule.ts'
 
 /** What the owner's rules currently allow, and why it is limited. */
 export interface Allowance {

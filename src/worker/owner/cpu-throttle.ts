@@ -1,3 +1,4 @@
+import { unref } from '#timers'
 import type { RunGate } from '../../model/task.ts'
 
 /** Honest apps also spend CPU on background compilation, so allow 25% extra and a short burst. */
@@ -45,7 +46,7 @@ export class CpuThrottle implements RunGate {
   #decide(): void {
     const wasOpen = this.isOpen
     const pauseMs = this.#repaidAtMs - BURST_MS - performance.now()
-    this.#pauseTimer = pauseMs > 0 ? setTimeout(() => this.#decide(), Math.ceil(pauseMs)).unref() : undefined
+    this.#pauseTimer = pauseMs > 0 ? unref(setTimeout(() => this.#decide(), Math.ceil(pauseMs))) : undefined
     if (this.isOpen !== wasOpen) for (const listener of [...this.#listeners]) listener()
   }
 }

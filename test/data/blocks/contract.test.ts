@@ -1,12 +1,7 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import {
-  blobInputs,
-  blockEnvironment,
-  chunkFiles,
-  layoutResults,
-  resultsIndex
-} from '../../../src/data/blocks/task-files.ts'
+import { blobInputs, blockEnvironment } from '../../../src/data/blocks/task-inputs.ts'
+import { chunkFiles, layoutResults, resultsIndex } from '../../../src/data/blocks/task-files.ts'
 import type { ChunkResult } from '../../../src/model/block.ts'
 import { resultHash } from '../../../src/model/files.ts'
 import { checkRelativePath } from '../../../src/model/paths.ts'

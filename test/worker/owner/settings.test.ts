@@ -2,7 +2,8 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { PROFILE_RULES, PROFILES, WEEKDAYS } from '../../../src/model/owner-rules.ts'
 import { type Allowance, allowanceOf, type Conditions, IDLE_CONDITIONS } from '../../../src/worker/owner/allowance.ts'
-import { rulesOf, scheduleAt } from '../../../src/worker/owner/settings.ts'
+import { scheduleAt } from '../../../src/worker/owner/schedule.ts'
+import { rulesOf } from '../../../src/worker/owner/settings.ts'
 
 const CAPACITY = { cores: 8, memoryMiB: 16_384, tasks: 8 }
 const NOON = Date.parse('2026-03-04T12:00:00Z')

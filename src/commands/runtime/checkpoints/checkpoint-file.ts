@@ -1,7 +1,8 @@
 import { createHash } from 'node:crypto'
 import { createReadStream } from 'node:fs'
 import { mkdir, open, rename, writeFile } from 'node:fs/promises'
-import { packCheckpoint, type PackOptions, unpackCheckpoint } from '../../../runtime/checkpoints/archive.ts'
+import { packCheckpoint, unpackCheckpoint } from '../../../runtime/checkpoints/archive.ts'
+import type { PackOptions } from '../../../runtime/checkpoints/records.ts'
 import { removeFile } from '../../../fs/remove-tree.ts'
 
 // A command's checkpoint is one file that can be checked by itself: the archive, then a trailer with the archive's hash
