@@ -1,7 +1,7 @@
 import { ensurePrivateDirectory } from '../fs/private-directory.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { coordinatorLabel } from '../model/invitation.ts'
-import { type Borrower, forgetLending, type Lending, readLending, writeLending } from '../node/lending.ts'
+import { type Borrower, forgetLending, hasSameNames, type Lending, readLending, writeLending } from '../node/lending.ts'
 import { readOwnCluster } from '../node/own-cluster.ts'
 import { ApiClient } from '../sdk/client/api-client.ts'
 import type { ServedWorkerStatus } from '../api/worker.ts'
@@ -54,8 +54,7 @@ async function reloadIfBusy(lending: Lending): Promise<boolean> {
   if (endpoint === undefined || status?.lentTo === undefined || status.running.length + status.queued === 0)
     return false
   const before = await readLending(dataDir)
-  // the name is part of every connection's handshake
-  if (before === undefined || before.name !== lending.name) return false
+  if (before === undefined || !hasSameNames(before, lending)) return false
   await writeLending(dataDir, lending)
   try {
     await new ApiClient(endpoint, 'worker').post('/v1/owner/lending/reload')

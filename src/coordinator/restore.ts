@@ -31,6 +31,7 @@ import {
   LONG_LISTS,
   MACHINES,
   DISMISSED,
+  DONATIONS,
   VOUCHED,
   EPHEMERAL_WORKERS,
   OWN_MACHINES,
@@ -101,6 +102,7 @@ async function loadRecords(store: Store, state: CoordinatorState, now: number): 
   for await (const [peer] of VOUCHED.entries(store)) state.vouched.add(peer)
   for await (const [worker, user] of CONTRIBUTORS.entries(store)) state.contributors.set(worker, user)
   for await (const [user, spending] of SPENDING.entries(store)) state.spending.set(user, spending)
+  for await (const [peer, donation] of DONATIONS.entries(store)) state.donations.set(peer, donation)
   const machines: (readonly [string, KnownMachine])[] = []
   for await (const entry of MACHINES.entries(store)) machines.push(entry)
   for (const [peer, machine] of machines.sort(([, a], [, b]) => a.seenAt - b.seenAt)) state.machines.set(peer, machine)
@@ -155,6 +157,7 @@ export function freshState(
     dismissed: new Set(),
     vouched: new Set(),
     machines: new Map(),
+    donations: new Map(),
     reputations: new Map(),
     incidents: [],
     unpaid: new Map(),

@@ -16,6 +16,7 @@ import type { WorkerReputation } from '../verification/worker-reputation.ts'
 import type { InFlight } from './in-flight.ts'
 import type { Job } from './job-state.ts'
 import type { ContainerGpuLimits } from '../model/gpu.ts'
+import type { PublicNames } from '../model/lab-page.ts'
 
 /** A worker as the coordinator sees it. */
 export interface WorkerView {
@@ -54,10 +55,17 @@ export interface WorkerView {
 }
 
 /** What is remembered of an offline machine. */
-export interface KnownMachine {
+export interface KnownMachine extends PublicNames {
   readonly name: string
   /** last seen, milliseconds since the epoch */
   readonly seenAt: number
+}
+
+/** A volunteer's accepted work in total. */
+export interface Donation extends PublicNames {
+  /** run time */
+  readonly ms: number
+  readonly results: number
 }
 
 /** A fault that earned a strike. */
@@ -181,6 +189,7 @@ export interface CoordinatorState {
   readonly vouched: Set<string>
   /** machines that have made an offer, least recently seen first */
   readonly machines: Map<string, KnownMachine>
+  readonly donations: Map<string, Donation>
   readonly reputations: Map<string, WorkerReputation>
   readonly incidents: Incident[]
   /** cached median of the advertised speeds, 0 if none; undefined when invalidated */

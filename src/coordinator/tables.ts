@@ -8,7 +8,7 @@ import type { Draw } from '../verification/audit-draw.ts'
 import type { WorkerReputation } from '../verification/worker-reputation.ts'
 import { type Attempt, listSize } from './attempt.ts'
 import type { Chunk, JobRecord } from './job-state.ts'
-import type { Incident, KnownMachine, Spending } from './state.ts'
+import type { Donation, Incident, KnownMachine, Spending } from './state.ts'
 
 // Everything a coordinator stores, except the ledger, which has its own keys (ledger/ledger.ts).
 
@@ -160,6 +160,8 @@ export const SPENDING = stored('spending').collection<Spending>({
 })
 /** names and last-seen times, by peer */
 export const MACHINES = stored('machine').collection<KnownMachine>()
+/** by peer */
+export const DONATIONS = stored('donation').collection<Donation>()
 /** by time, job, chunk and epoch */
 export const INCIDENTS = stored('incident').collection<Incident>()
 

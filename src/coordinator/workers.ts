@@ -10,6 +10,8 @@ import { MACHINES, OWN_MACHINES, VOUCHED } from './tables.ts'
 import type { Turn } from './turn.ts'
 import { invalidatePoolFacts } from './scheduling/pool-scans.ts'
 import { tellRestrictions } from './verification/restrictions.ts'
+import { publicNameOf } from '../model/invitation.ts'
+import { renameDonor } from './billing/donations.ts'
 
 export function newWorker(peer: string, connected: boolean): WorkerView {
   return {
@@ -85,7 +87,7 @@ export function onWorkerDown(turn: Turn, peer: string): void {
 /** Marks or unmarks an own worker. */
 export function setOwnMachine(turn: Turn, peer: string, isOwn: boolean, name?: string): void {
   const { state, now } = turn
-  if (name !== undefined) noteMachine(turn, peer, name)
+  if (name !== undefined) noteMachine(turn, peer, { name })
   if (isOwn) state.ownMachines.add(peer)
   else state.ownMachines.delete(peer)
   const worker = state.workers.get(peer)
@@ -124,7 +126,7 @@ export function onOffer(turn: Turn, worker: WorkerView, offer: Offer): void {
   const { state, now } = turn
   const before = worker.offer
   if (before !== undefined && offer.offerSeq < before.seq) return
-  noteMachine(turn, worker.peer, offer.name ?? '')
+  noteMachine(turn, worker.peer, offer)
   delete worker.rejection
   // its owner cancelled the drain
   if (offer.suspended === undefined) worker.draining = false
@@ -186,13 +188,16 @@ const MAX_MACHINES = 5000
 /** How often `seenAt` is persisted, and so its maximum staleness after a crash. */
 const SEEN_INTERVAL_MS = 600_000
 
-/** Records a machine's name and last-seen time. */
-function noteMachine(turn: Turn, peer: string, reportedName: string): void {
+/** Records a machine's names and last-seen time. */
+function noteMachine(turn: Turn, peer: string, reported: Pick<Offer, 'name' | 'publicName' | 'team'>): void {
   const { machines, ownMachines } = turn.state
   const known = machines.get(peer)
-  const name = machineName(reportedName)
-  if (known?.name === name && turn.now - known.seenAt < SEEN_INTERVAL_MS) return
-  remember(turn, peer, { name, seenAt: turn.now })
+  const name = machineName(reported.name ?? '')
+  const [publicName, team] = [publicNameOf(reported.publicName), publicNameOf(reported.team)]
+  const hasSameNames = known?.name === name && known.publicName === publicName && known.team === team
+  if (hasSameNames && turn.now - known.seenAt < SEEN_INTERVAL_MS) return
+  remember(turn, peer, { name, seenAt: turn.now, publicName, team })
+  renameDonor(turn, peer, { publicName, team })
   for (const oldest of machines.keys()) {
     if (machines.size <= MAX_MACHINES + ownMachines.size) return
     if (ownMachines.has(oldest)) continue

@@ -1,5 +1,6 @@
 import { NightshiftError } from './errors.ts'
 import { shortPeer } from './labels.ts'
+import { MAX_PUBLIC_NAME_CHARS } from './lab-page.ts'
 
 export const INVITATION_PREFIX = 'nsinvite_'
 export const LOGIN_CODE_PREFIX = 'nslogin_'
@@ -27,7 +28,12 @@ export function descriptionLine(given = ''): string {
   return visibleLine(given.slice(0, MAX_DESCRIPTION_CHARS))
 }
 
-function visibleLine(text: string): string {
+/** The name of a contributor or a team as it is ranked; undefined if nothing visible is left. */
+export function publicNameOf(given = ''): string | undefined {
+  return Array.from(visibleLine(given)).slice(0, MAX_PUBLIC_NAME_CHARS).join('').trim() || undefined
+}
+
+export function visibleLine(text: string): string {
   return text.replaceAll(/\s+/g, ' ').replaceAll(/\p{C}/gu, '').trim()
 }
 

@@ -21,6 +21,9 @@ const BorrowerSchema = Type.Object({
 const LendingSchema = Type.Object({
   /** machine name; default: the host name */
   name: Type.Optional(Text),
+  /** the names under which the owner is ranked on public pages */
+  publicName: Type.Optional(Text),
+  team: Type.Optional(Text),
   coordinators: Type.Array(BorrowerSchema)
 })
 
@@ -37,6 +40,11 @@ export type Lending = Static<typeof LendingSchema>
 export async function readLending(dataDir: string): Promise<Lending | undefined> {
   const remedy = 'remove it, then run "nightshift lend INVITATION" again; your earnings are kept'
   return await readMembership(join(dataDir, FILE), LendingSchema, remedy)
+}
+
+/** Names are read when the worker starts. */
+export function hasSameNames(a: Lending, b: Lending): boolean {
+  return a.name === b.name && a.publicName === b.publicName && a.team === b.team
 }
 
 /** What a worker needs to know about the coordinators that it lends to. */

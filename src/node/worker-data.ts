@@ -82,6 +82,7 @@ async function configFor(
     isolation: isolation ?? 'process',
     operator: options.operator ?? '',
     name: machineName(options.name ?? hostname()),
+    ...options.publicNames,
     own: new Set(options.own),
     lentTo: options.lentTo,
     ephemeral: options.ephemeral,

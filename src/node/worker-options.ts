@@ -9,6 +9,7 @@ import type { TurnHook } from './event-loop.ts'
 import type { CommonNodeOptions } from './node-options.ts'
 import type { OwnCluster } from './own-cluster.ts'
 import type { OwnerOptions } from './owner-watch.ts'
+import type { PublicNames } from '../model/lab-page.ts'
 
 /** How long a draining worker waits for running tasks. */
 export const DRAIN_MS = 30_000
@@ -30,6 +31,8 @@ export interface WorkerOptions extends CommonNodeOptions {
   readonly operator?: string
   /** display name; default: the host name */
   readonly name?: string
+  /** default: the owner is not ranked on public pages */
+  readonly publicNames?: PublicNames
   /** the owner's coordinators, whose apps may call installed programs */
   readonly own?: readonly string[]
   /** cores and memory offered; default what the machine has */

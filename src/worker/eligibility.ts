@@ -127,6 +127,8 @@ export function offeredResources(state: WorkerState, coordinator: string) {
     numericClass: machine.numericClass,
     operator: config.operator,
     ...(config.name === undefined ? {} : { name: config.name }),
+    ...(config.publicName === undefined ? {} : { publicName: config.publicName }),
+    ...(config.team === undefined ? {} : { team: config.team }),
     cpuModel: machine.hardware.cpuModel.slice(0, 200),
     arch: machine.hardware.arch,
     bandwidth: machine.bandwidth,

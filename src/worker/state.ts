@@ -49,6 +49,9 @@ export interface WorkerConfig {
   readonly operator: string
   /** display name */
   readonly name?: string
+  /** the names under which the owner is ranked on public pages; default: not ranked */
+  readonly publicName?: string | undefined
+  readonly team?: string | undefined
   /** the owner's coordinators; only their apps may call installed programs */
   readonly own?: ReadonlySet<string>
   /** the only coordinators that it serves, by peer id; default: any */

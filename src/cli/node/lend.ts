@@ -2,9 +2,9 @@ import type { Command } from 'commander'
 import { applyLending, findBorrower, requireFreeWorker, runningWorkerStatus } from '../../cluster/lender.ts'
 import { localWorkerStatus } from '../../cluster/own-machine.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import { coordinatorLabel } from '../../model/invitation.ts'
+import { coordinatorLabel, publicNameOf } from '../../model/invitation.ts'
 import { machineName } from '../../model/machine.ts'
-import { type Borrower, type Lending, readLending } from '../../node/lending.ts'
+import { type Borrower, hasSameNames, type Lending, readLending } from '../../node/lending.ts'
 import { readWallet } from '../../node/wallet-file.ts'
 import { containerNotice } from '../../node/worker-notices.ts'
 import { present, reasonText, roundedAmount } from '../../util/format.ts'
@@ -22,6 +22,8 @@ export function define(command: Command, run: Run): void {
     .option('--containers-of-others', "run this coordinator's containers; a malicious one can freeze this machine")
     .option('--no-containers-of-others', "refuse this coordinator's containers")
     .option('--name <name>', 'display name of this machine; default: its hostname')
+    .option('--public-name <name>', "rank your hours on the labs' public pages under this name; '' ends that")
+    .option('--team <name>', "add your hours to a team on those pages; '' leaves it")
     .action(run(lend))
   addCommand(command, 'list', 'list the coordinators that this machine lends to').action(run(list))
   addCommand(command, 'remove <coordinator>', 'stop lending to a coordinator, by name or id').action(run(remove))
@@ -30,6 +32,8 @@ export function define(command: Command, run: Run): void {
 interface LendCommand extends CommandOptions {
   readonly containersOfOthers?: boolean
   readonly name?: string
+  readonly publicName?: string
+  readonly team?: string
 }
 
 type Consent = Pick<Borrower, 'containers' | 'needsCgroups'>
@@ -46,9 +50,11 @@ async function lend(given: string | undefined, command: LendCommand): Promise<vo
   const accepted = text === undefined ? undefined : await accept(text, before, command)
   const lending: Lending = {
     name: machineName(command.name ?? before.name ?? '') || undefined,
+    publicName: publicNameOf(command.publicName ?? before.publicName),
+    team: publicNameOf(command.team ?? before.team),
     coordinators: withBorrower(before.coordinators, accepted?.borrower)
   }
-  if (command.output !== 'json') await announceStart(lending.name !== before.name)
+  if (command.output !== 'json') await announceStart(!hasSameNames(lending, before))
   await applyLending(lending)
   await requireNodeBinaries(dataDirectory('worker'))
   const status = await localWorkerStatus(accepted?.borrower.peer)

@@ -6,6 +6,7 @@ import type { NodeCommand } from './node-command.ts'
 
 interface LendingCommand extends NodeCommand {
   readonly name?: string
+  readonly publicNames?: WorkerOptions['publicNames']
   readonly ownCluster?: unknown
   readonly lentTo?: WorkerOptions['lentTo']
 }
@@ -26,6 +27,7 @@ export async function withLending<T extends LendingCommand>(command: T, dataDir:
   return {
     ...command,
     name: command.name ?? lending.name,
+    publicNames: { publicName: lending.publicName, team: lending.team },
     peer: addresses,
     mdns: false,
     dht: false,

@@ -91,6 +91,7 @@ function hidden(flags: string, description: string): Option {
 interface WorkerCommand extends NodeCommand, LegacyWorkerFlags {
   /** not a flag: the coordinators that `lend` has stored */
   readonly lentTo?: ServedWorkerOptions['lentTo']
+  readonly publicNames?: ServedWorkerOptions['publicNames']
   readonly slots?: number
   readonly priceLevel?: number
   readonly creditLimit?: string
@@ -203,6 +204,7 @@ function workerOptions(command: WorkerCommand & { readonly ownCluster?: OwnClust
     name: command.name ?? ownCluster?.name,
     ownCluster,
     lentTo: command.lentTo,
+    publicNames: command.publicNames,
     cores,
     memoryMiB: memory === undefined ? undefined : Math.round(memory * 1024),
     own: [...(command.own ?? []), ...(ownCluster?.coordinator === undefined ? [] : [ownCluster.coordinator.peer])],

@@ -9,7 +9,7 @@ import { behindReason } from '../billing/takeover.ts'
 import { type CoordinatorGauges, coordinatorGauges } from '../reports/metrics.ts'
 import { type MachineActivity, machineActivity } from '../reports/machine-load.ts'
 import { offlineMachines, type MachineRecord, type MachineView, viewMachine, viewMachines } from '../reports/views.ts'
-import type { Incident } from '../state.ts'
+import type { Donation, Incident } from '../state.ts'
 import { ContentAccess } from './content.ts'
 import { EphemeralAccess } from './ephemeral.ts'
 import { JobAccess } from './jobs.ts'
@@ -153,6 +153,12 @@ export class CoordinatorAccess {
     const peer = this.#find(end, ({ vouched = false, peer }) => vouched || end.endsWith(shortPeer(peer)))
     await this.#io.request({ kind: 'vouch', peer, isVouched })
     return this.worker(peer)
+  }
+
+  /** The totals of every volunteer that has been paid. */
+  donations(): readonly (Donation & { readonly isDismissed: boolean })[] {
+    const { donations, dismissed } = this.#io.state
+    return Array.from(donations, ([peer, donation]) => ({ ...donation, isDismissed: dismissed.has(peer) }))
   }
 
   sharedAddress(): SharedAddress | undefined {

@@ -19,6 +19,7 @@ import { billingOf } from './policy.ts'
 import { workerPolicy } from '../worker-policy.ts'
 import { poolFact } from '../scheduling/pool-scans.ts'
 import { addOwnWork, takeOwnWork } from './own-work.ts'
+import { addDonation } from './donations.ts'
 
 /** Maximum delay before a verified result is paid. */
 export const SETTLE_AFTER_MS = 15 * 60_000
@@ -267,12 +268,18 @@ function settleChunks(turn: Turn, job: Job, chunks: readonly Chunk[]): void {
       record.spent += attempt.price
       if (attempt.network !== undefined) turn.hostsPaid.set(attempt.worker, attempt.network)
       if (!billingOf(attempt).usesEscrow) addOwnWork(turn, job, attempt.worker, attempt.price)
+      else if (attempt.holdId !== '') addDonation(turn, attempt.worker, donatedMs(job, attempt))
     }
     setChunkState(job, chunk, 'DECIDED')
     record.decided++
     notePaid(turn.state, job, chunk)
     turn.saveChunk(job, chunk)
   }
+}
+
+/** Capped like the pay, or a worker could sleep its way up the ranking. */
+function donatedMs(job: Job, attempt: Attempt): number {
+  return Math.min(ranMs(attempt), MAX_MEDIAN_MULTIPLE * job.durations.value || Infinity)
 }
 
 /** Records which workers' reputation a paid chunk relied on. See verification/pipeline/paid-results.ts. */

@@ -69,7 +69,8 @@ export const COORDINATOR_SCHEMAS = {
   dismissed: object({ since: number }),
   vouched: object({ since: number }),
   contributor: text,
-  machine: object({ name: text, seenAt: number }),
+  machine: object({ name: text, seenAt: number, publicName: optional(text), team: optional(text) }),
+  donation: object({ ms: number, results: number, publicName: optional(text), team: optional(text) }),
   incident: object({
     at: number,
     worker: text,
