@@ -3,7 +3,7 @@ const RULES = ['market', 'verification', 'ledger', 'kernel']
 
 /** Top to bottom. A directory imports only from its own layer and those below. */
 const LAYERS = [
-  ['cli', 'sdk', 'commands/client', 'api', 'cluster', 'compat', 'dashboard', 'index.ts'],
+  ['cli', 'sdk', 'commands/client', 'api', 'cluster', 'compat', 'dashboard', 'lab-page', 'index.ts'],
   ['node', 'commands/worker'],
   ['service', 'commands/service'],
   ['coordinator', 'worker', 'commands/scheduler'],
@@ -49,6 +49,13 @@ module.exports = {
       comment: 'the dashboard imports the model, and only types from the rest',
       from: { path: '^src/dashboard/' },
       to: { path: '^src/', pathNot: '^src/(dashboard|model)/', dependencyTypesNot: ['type-only'] }
+    },
+    {
+      name: 'lab-page-runs-in-browsers',
+      severity: 'error',
+      comment: 'the public page imports the model alone, and loads the worker only at the press',
+      from: { path: '^src/lab-page/' },
+      to: { pathNot: '^src/(lab-page|model)/' }
     },
     { name: 'no-cycles', severity: 'error', from: {}, to: { circular: true } },
     {

@@ -8,6 +8,7 @@ import { fileURLToPath } from 'node:url'
 import { rolldown } from 'rolldown'
 import { writeCodeCache } from './code-cache.mjs'
 import { buildDashboard } from './dashboard.mjs'
+import { buildLabPage } from './lab-page.mjs'
 import { writeNotices } from './notices.mjs'
 
 const root = fileURLToPath(new URL('..', import.meta.url))
@@ -43,12 +44,13 @@ const PROCESSES = {
 }
 
 /** Static files served by nodes. */
-const SERVED = /^(static|dashboard)[\\/]/
+const SERVED = /^(static|lab-page|dashboard)[\\/]/
 
 const builds = [PROGRAM, COMMANDS, ...Object.entries(PROCESSES).map(([name, file]) => ({ [name]: file }))]
 const chunks = (await Promise.all(builds.map(build))).flat()
 const codeCache = await writeCodeCache(dist, chunks)
 const pageModules = await buildDashboard(root, dist)
+await buildLabPage(root, dist)
 await copyPages()
 await copyFile(join(root, 'src/data/blocks/nightshift_warm.py'), join(dist, 'static/nightshift_warm.py'))
 await copyFile(join(root, 'src/commands/python-env/probe.py'), join(dist, 'static/python-probe.py'))
@@ -76,6 +78,8 @@ async function build(input) {
     input,
     platform: 'node',
     moduleTypes: { '.py': 'text' },
+    // ws would otherwise look for two optional native addons.
+    transform: { define: { 'process.env.WS_NO_BUFFER_UTIL': 'true', 'process.env.WS_NO_UTF_8_VALIDATE': 'true' } },
     external: id => outside.some(name => id === name || id.startsWith(`${name}/`)),
     resolve: { alias: Object.fromEntries(UNUSED.map(name => [name, false])) }
   })

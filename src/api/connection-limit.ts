@@ -16,8 +16,15 @@ const MAX_AUTHENTICATED = MAX_CONNECTIONS * LIMITS.apiAuthenticatedShare
 type AddressTuple = Pick<Socket, 'remoteAddress' | 'remotePort' | 'localAddress' | 'localPort'>
 
 /** Keys a connection by its address 4-tuple, which a TCP socket and its TLS socket share. */
-const connectionKey = ({ remoteAddress, remotePort, localAddress, localPort }: AddressTuple): string =>
+export const connectionKey = ({ remoteAddress, remotePort, localAddress, localPort }: AddressTuple): string =>
   [remoteAddress, remotePort, localAddress, localPort].join()
+
+const LIMITS_OF = new WeakMap<Server, ConnectionLimit>()
+
+/** Exempts a connection from eviction once it has become a WebSocket, which other limits cover. */
+export function releaseConnection(server: Server, ends: AddressTuple): void {
+  LIMITS_OF.get(server)?.release(ends)
+}
 
 /**
  * Caps a server's connections. At the cap, the oldest unauthenticated connection is closed, so an anonymous flood
@@ -28,11 +35,19 @@ export class ConnectionLimit {
   readonly #open = new Map<string, Socket>()
   readonly #anonymous = new Set<Socket>()
   readonly #users = new Limiter<Socket>()
-  #count = 0
+  readonly #counted = new Set<Socket>()
   #max = MAX_CONNECTIONS
 
   constructor(server: Server) {
     server.on('connection', socket => this.#add(socket))
+    LIMITS_OF.set(server, this)
+  }
+
+  release(ends: AddressTuple): void {
+    const socket = this.#open.get(connectionKey(ends))
+    if (socket === undefined) return
+    this.#counted.delete(socket)
+    this.#anonymous.delete(socket)
   }
 
   /**
@@ -68,12 +83,12 @@ export class ConnectionLimit {
     // No reset during shutdown, so that the last responses arrive.
     closeByReset(socket, () => this.#max > 0)
     socket.once('close', () => {
-      this.#count--
+      this.#counted.delete(socket)
       this.#anonymous.delete(socket)
       this.#users.release(socket)
       if (this.#open.get(name) === socket) this.#open.delete(name)
     })
-    if (++this.#count > this.#max) closeOldest(this.#anonymous)
+    if (this.#counted.add(socket).size > this.#max) closeOldest(this.#anonymous)
   }
 }
 

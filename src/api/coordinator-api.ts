@@ -49,6 +49,7 @@ import {
 } from './server.ts'
 import { tolerantInput, unknownFields } from './tolerant-input.ts'
 import { queueRequests } from './user-queues.ts'
+import { pageSettingsRoutes } from './routes/page.ts'
 
 declare module 'fastify' {
   interface FastifyRequest {
@@ -92,7 +93,7 @@ const ROUTES: Readonly<Record<string, readonly Group[]>> = {
     ['machines', joinTokenRoutes]
   ],
   customer: COMPUTING,
-  auth: [['account', accountRoutes, invitationRoutes]],
+  auth: [['account', accountRoutes, invitationRoutes, pageSettingsRoutes]],
   dev: [['blocks', blockRoutes, imageRoutes]],
   wallet: [['wallet', walletRoutes, ledgerRoutes]]
 }

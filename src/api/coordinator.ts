@@ -8,12 +8,15 @@ import { coordinatorMetrics, type MetricsAddress, serveMetrics } from './metrics
 import { PeerApi } from './peer-api.ts'
 import { listen, listenAtHost, newLocalToken, type RemoteAccess, type RunningServer } from './server.ts'
 import { createCoordinatorApi } from './coordinator-api.ts'
+import { WebPort } from './lab-page/web-port.ts'
 
 export interface ServedCoordinatorOptions extends CoordinatorOptions {
   /** 0 picks a free port; by default the port is stable across restarts */
   readonly apiPort?: number
   /** additional listener for other machines; by default the API is on loopback only */
   readonly remoteApi?: RemoteAccess & { readonly host: string; readonly port: number }
+  /** how browsers reach the public page; by default over plain HTTP */
+  readonly webAccess?: RemoteAccess
   /** Prometheus listener; off by default */
   readonly metrics?: MetricsAddress
   /** a read-only API key to accept */
@@ -44,8 +47,10 @@ export interface ServedCoordinator {
 export async function serveCoordinator(options: ServedCoordinatorOptions): Promise<ServedCoordinator> {
   const { apiPort: port, dataDir, log, metrics } = options
   const peerApi = new PeerApi(log)
-  const node = await startCoordinator({ ...options, peerApi }, loadBank)
-  const closers = [node.close, async () => await peerApi.close()]
+  const web = new WebPort(options.webAccess ?? {}, log)
+  const certificate = options.webAccess?.tls?.cert
+  const node = await startCoordinator({ ...options, peerApi, web, certificate }, loadBank)
+  const closers = [node.close, async () => await peerApi.close(), async () => await web.close()]
   const close = async (): Promise<void> => {
     for (const end of closers.splice(0).reverse()) await end()
   }
@@ -58,6 +63,7 @@ export async function serveCoordinator(options: ServedCoordinatorOptions): Promi
       port === undefined ? await listenOnStablePort(dataDir, listenAt) : { listening: await listenAt(port) }
     closers.push(server.close)
     peerApi.start(node.service)
+    web.start(node.service)
     const remote = await listenRemotely(node.service, options)
     if (remote !== undefined) closers.push(remote.close)
     if (metrics !== undefined)

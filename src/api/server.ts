@@ -63,7 +63,7 @@ export interface RemoteAccess {
   readonly proxy?: string
 }
 
-type Role = 'coordinator' | 'worker' | 'metrics page'
+type Role = 'coordinator' | 'worker' | 'metrics page' | 'public page'
 
 /** A token for local clients, available only to OS users who can read the data directory. */
 export const newLocalToken = (): string => randomBytes(32).toString('base64url')
@@ -161,7 +161,8 @@ export function createServer(role: Role, log: Logger, { tls, proxy }: RemoteAcce
     for (const method of [route.method].flat()) if (method !== 'HEAD') routes.push({ method, url: route.url })
   })
   server.setNotFoundHandler(async (request, reply) => {
-    if (role !== 'metrics page' && isBrowserNavigation(request)) return await sendDashboard(reply.status(404), role)
+    if ((role === 'coordinator' || role === 'worker') && isBrowserNavigation(request))
+      return await sendDashboard(reply.status(404), role)
     const { method, url } = request
     const error = new NightshiftError('NS_E_USAGE', `a ${role} has no ${method} ${url}`, {
       remedy: routeRemedy(role, url, routes)

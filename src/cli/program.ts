@@ -20,6 +20,7 @@ const COMMANDS: Readonly<Record<string, readonly [description: string, load: () 
   join: ['add this machine to a cluster with a join code', async () => await import('./join.ts')],
   'join-token': ['manage the credentials of ephemeral workers', async () => await import('./access/join-token.ts')],
   invite: ['print an invitation for volunteers', async () => await import('./access/invite.ts')],
+  page: ["choose what the lab's public page shows", async () => await import('./access/page.ts')],
   lend: ['lend this machine to a coordinator that invited it', async () => await import('./node/lend.ts')],
   down: ['stop the nodes started by "up", "join", "invite" or "lend"', async () => await import('./down.ts')],
   open: ['open the dashboard in a browser', async () => await import('./open.ts')],

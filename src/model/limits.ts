@@ -306,6 +306,14 @@ export const LIMITS = {
   connectionsPerHost: 16,
   /** Multiple of a host's connections and rates | IPv6 subnet | As for a host */
   hostsPerSubnet: 4,
+  /** Multiple of a host's connection and page limits | address given to `page allow` | As for a host */
+  hostsPerAllowedAddress: 8,
+  /** Requests for the public page | host | Status 429 */
+  pageRequestRate: { perSecond: 20, burst: 200 },
+  /** Bytes of the public page and the tab's worker | host | Status 429 */
+  pageByteRate: { perSecond: 1024 * 1024, burst: 64 * 1024 * 1024 },
+  /** WebSocket messages | host | Reading slows */
+  webSocketMessageRate: { perSecond: 5000, burst: 5000 },
   /** Untrusted connections through a relay | relay | Rejected */
   connectionsPerRelay: 40,
   /** Untrusted inbound connections | node | The subnet using most of its allowance loses one */

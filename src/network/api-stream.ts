@@ -4,7 +4,7 @@ import { hostAt } from './limits/host-rates.ts'
 import { StreamSocket } from './stream-socket.ts'
 
 /** Each stream carries one HTTP/1.1 connection to the coordinator's API. */
-const API_PROTOCOL = '/nightshift/api/1.0.0'
+export const API_PROTOCOL = '/nightshift/api/1.0.0'
 /** Per connection, and below the multiplexer's limit for all protocols. */
 export const MAX_API_STREAMS = 128
 

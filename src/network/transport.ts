@@ -39,6 +39,7 @@ import { trackObservedIps } from './reach/observed-ips.ts'
 import { Traffic } from './libp2p/traffic.ts'
 import { boundUnread } from './limits/unread-bytes.ts'
 import { PeerLinks, serveTracker, type TrackerServer } from './peer-links.ts'
+import type { WebHandler } from './web/web-handler.ts'
 
 /** Known workers get four times the rate, but no exemption: anyone can obtain a lease. */
 const KNOWN_PEER_WEIGHT = 1 / 4
@@ -93,6 +94,8 @@ export interface TransportOptions extends ReachOptions {
   readonly joins?: () => JoinHandler | undefined
   /** serves the HTTP API on streams; default: the protocol is not offered */
   readonly api?: ApiHandler
+  /** serves browsers on the listening ports; default: they speak libp2p only */
+  readonly web?: WebHandler
   /** called for the connection of each new control session */
   readonly onConnection?: (connection: Connection) => void
   /** looks up job secrets; default none */
@@ -147,6 +150,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     hasConfiguredRoute: (peer): boolean => dialer.hasConfiguredRoute(peer),
     protector,
     relays,
+    web: protector === undefined ? options.web : undefined,
     onRelayRequest: (connection): void => slots.greeted(connection),
     dht: options.dht ?? !local,
     serveRelay: options.serveRelay === true,
@@ -173,6 +177,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     isKnown: peer => isKnown(peer) || peerLinks.isPartner(peer),
     isWanted,
     isConfigured: peer => dialer.isConfigured(peer),
+    allowanceOf: host => options.web?.allowanceOf(host) ?? 1,
     clock,
     log
   })

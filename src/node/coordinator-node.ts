@@ -139,6 +139,7 @@ async function openStorage({ options, opened, state, database, stored }: Coordin
     allowInnerSources: options.allowInnerSources === true,
     routers: () => routers.found,
     colocatedWorker: options.ownCluster?.beside?.peer,
+    certificate: options.certificate,
     log,
     ...(networkKey === undefined ? {} : { networkKey })
   }
@@ -164,6 +165,7 @@ function transportOptions(data: CoordinatorData, { blobs, secrets }: Storage, la
   return {
     ...baseTransportOptions('coordinator', options, () => later.service?.invitations.name),
     api: options.peerApi,
+    web: options.web,
     blobs,
     isAllowlisted: peer => isOwnOrAllowlisted(state, peer),
     isKnown: peer =>

@@ -2,6 +2,7 @@ import type { ApiHandler } from '../network/api-stream.ts'
 import type { TurnHook } from './event-loop.ts'
 import type { CommonNodeOptions } from './node-options.ts'
 import type { OwnCluster } from './own-cluster.ts'
+import type { WebHandler } from '../network/web/web-handler.ts'
 
 export interface CoordinatorOptions extends CommonNodeOptions {
   /** the user's initial ByteChips, issued once per data directory; default 1000 */
@@ -30,6 +31,10 @@ export interface CoordinatorOptions extends CommonNodeOptions {
   readonly allowInnerSources?: boolean
   /** serves the HTTP API over libp2p; default: not offered */
   readonly peerApi?: ApiHandler
+  /** serves the public page on the libp2p port; default: not offered */
+  readonly web?: WebHandler
+  /** the public page's TLS certificate, PEM; default: the page uses plain HTTP */
+  readonly certificate?: string | undefined
   /** for a temporary cluster that runs only command jobs: it opens no sandbox for apps, and serves few routes */
   readonly isForCommands?: boolean | undefined
   /** for test clusters */

@@ -21,10 +21,13 @@ import type { JoinCodes } from './join-codes.ts'
 import type { InvitationRecord, User } from './records.ts'
 import { INVITATIONS, PEER_API } from './tables.ts'
 import type { UserRegistry } from './users.ts'
+import { originOf, originsAt } from './page-origins.ts'
 
 const INVITATION_ID_BYTES = 8
 const LOGIN_SECRET_BYTES = 16
 const MAX_LOGIN_CODES = 1000
+/** How long the page's origins are cached. Listing this machine's addresses is too slow for each request. */
+const ORIGINS_MS = 5000
 /** A worker without earnings may log in this often, and only while the coordinator has fewer users than this. */
 const UNPAID = { logins: 5, users: LIMITS.users / 10 } as const
 
@@ -35,6 +38,8 @@ interface InvitationContext {
   readonly people: UserRegistry
   readonly coordinator: Pick<CoordinatorAccess, 'status' | 'ledger'>
   readonly joinCodes: Pick<JoinCodes, 'network'>
+  /** the public page's TLS certificate, PEM */
+  readonly certificate?: string | undefined
 }
 
 export interface NewInvitation {
@@ -48,9 +53,17 @@ export interface NewInvitation {
   readonly spending?: boolean
   /** multiaddrs to try before the coordinator's own */
   readonly addresses?: readonly string[]
+  /** opens the public page; default false */
+  readonly web?: boolean
+  /** where a reverse proxy serves the page; implies `web` */
+  readonly url?: string
 }
 
-export type InvitationView = InvitationRecord & { readonly invitation: string }
+export type InvitationView = InvitationRecord & {
+  readonly invitation: string
+  /** of the public page */
+  readonly link?: string | undefined
+}
 
 /** A new API key, and whose it is. */
 export interface Login {
@@ -78,6 +91,7 @@ export class Invitations {
   readonly #mutex = createSemaphore(1)
   /** stored with the first invitation or login code */
   #published: { readonly name?: string; readonly description?: string } | undefined
+  #origins: { readonly at: number; readonly list: readonly string[] } | undefined
 
   private constructor(context: InvitationContext) {
     this.#context = context
@@ -95,6 +109,25 @@ export class Invitations {
     return this.#published !== undefined
   }
 
+  /** Whether the public page is served. */
+  get servesWeb(): boolean {
+    for (const record of this.#invitations.values()) if (this.#opensPage(record)) return true
+    return false
+  }
+
+  /** The valid invitations that open the public page, newest first. */
+  forWeb(): readonly InvitationView[] {
+    return this.#webRecords().map(record => this.#view(record))
+  }
+
+  /** The origins whose tabs may connect. The first is that of the newest link. */
+  webOrigins(): readonly string[] {
+    const at = this.#context.clock.now()
+    if (this.#origins === undefined || Math.abs(at - this.#origins.at) > ORIGINS_MS)
+      this.#origins = { at, list: [...new Set(this.#webRecords().flatMap(record => this.#originsOf(record)))] }
+    return this.#origins.list
+  }
+
   /** The coordinator's public name; undefined before its first invitation. */
   get name(): string | undefined {
     return this.#published?.name
@@ -110,7 +143,9 @@ export class Invitations {
     description,
     lifeMs,
     spending = true,
-    addresses = []
+    addresses = [],
+    url,
+    web = url !== undefined
   }: NewInvitation): Promise<InvitationView> {
     const { coordinator, clock, random, store } = this.#context
     if (coordinator.status().isPrivate) throw privateCoordinatorError()
@@ -124,9 +159,11 @@ export class Invitations {
         createdAt,
         spending,
         addresses,
+        ...(web ? { web: url === undefined ? {} : { origin: originOf(url) } } : {}),
         ...(lifeMs === undefined ? {} : { expiresAt: createdAt + lifeMs })
       }
       const view = this.#view(record)
+      if (web && view.link === undefined) throw this.#noLinkError()
       const ended = this.#makeRoom()
       const published = { name, description: descriptionLine(description ?? this.description) }
       await store.batch([
@@ -137,6 +174,7 @@ export class Invitations {
       for (const id of ended) this.#invitations.delete(id)
       this.#invitations.set(record.id, record)
       this.#published = published
+      this.#origins = undefined
       return view
     })
   }
@@ -157,6 +195,7 @@ export class Invitations {
       const revoked: InvitationRecord = { ...record, revoked: true }
       await this.#context.store.batch([INVITATIONS.put(id, revoked)])
       this.#invitations.set(id, revoked)
+      this.#origins = undefined
     })
   }
 
@@ -272,7 +311,34 @@ export class Invitations {
 
   #view(record: InvitationRecord): InvitationView {
     const contact = this.#contact(record.name, record.addresses)
-    return { ...record, invitation: writeInvitation({ ...contact, id: record.id }) }
+    const [origin] = this.#originsOf(record)
+    const link = origin === undefined ? {} : { link: `${origin}/` }
+    return { ...record, invitation: writeInvitation({ ...contact, id: record.id }), ...link }
+  }
+
+  #opensPage(record: InvitationRecord): boolean {
+    return record.web !== undefined && this.#whyEnded(record) === undefined
+  }
+
+  #webRecords(): readonly InvitationRecord[] {
+    const records = [...this.#invitations.values()].filter(record => this.#opensPage(record))
+    return records.sort((a, b) => b.createdAt - a.createdAt)
+  }
+
+  #originsOf({ web, name, addresses }: InvitationRecord): readonly string[] {
+    if (web === undefined) return []
+    if (web.origin !== undefined) return [web.origin]
+    return originsAt(this.#contact(name, addresses).addresses, this.#context.certificate)
+  }
+
+  #noLinkError(): NightshiftError {
+    const why =
+      this.#context.certificate === undefined
+        ? 'this coordinator has no address that a browser can reach'
+        : "the certificate covers none of this coordinator's addresses"
+    return new NightshiftError('NS_E_INVITATION', why, {
+      remedy: 'name one with --address HOST:PORT, or that of a reverse proxy with --url https://HOST'
+    })
   }
 
   #contact(name: string, preferred: readonly string[]): Contact {

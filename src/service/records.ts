@@ -60,6 +60,8 @@ export interface InvitationRecord {
   readonly spending: boolean
   /** multiaddrs that the operator named */
   readonly addresses: readonly string[]
+  /** it opens the public page; `origin` is that of a reverse proxy */
+  readonly web?: { readonly origin?: string }
 }
 
 /** ByteChips for the first user to redeem the code, which is not stored. */

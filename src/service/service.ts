@@ -23,6 +23,7 @@ import { loadServiceKey, type ServiceKey } from './service-key.ts'
 import { Templates } from './templates.ts'
 import { Uploads } from './uploads.ts'
 import { Webhooks } from './webhooks.ts'
+import { LabPage } from './lab-page.ts'
 
 export interface ServiceOptions {
   readonly dataDir: string
@@ -38,6 +39,8 @@ export interface ServiceOptions {
   readonly colocatedWorker?: string | undefined
   /** key of the coordinator's private network */
   readonly networkKey?: Uint8Array
+  /** the public page's TLS certificate, PEM */
+  readonly certificate?: string | undefined
 }
 
 /** Components that jobs depend on, opened before the coordinator starts. */
@@ -92,6 +95,7 @@ export interface Service extends ServiceParts {
   readonly joinCodes: JoinCodes
   readonly joinTokens: JoinTokens
   readonly invitations: Invitations
+  readonly page: LabPage
   readonly templates: Templates
   readonly orders: Orders
   readonly jobList: JobList
@@ -107,7 +111,7 @@ export interface Service extends ServiceParts {
 }
 
 export async function openService(
-  { store, clock, random, log, networkKey, colocatedWorker }: ServiceOptions,
+  { store, clock, random, log, networkKey, colocatedWorker, certificate }: ServiceOptions,
   parts: ServiceParts,
   coordinator: CoordinatorAccess,
   commands: JobSource
@@ -130,7 +134,7 @@ export async function openService(
     codes: joinCodes,
     workers: coordinator.ephemeral
   })
-  const invitations = await Invitations.open({ store, clock, random, people, coordinator, joinCodes })
+  const invitations = await Invitations.open({ store, clock, random, people, coordinator, joinCodes, certificate })
   const templates = new Templates(records, clock, places)
   const { jobs, blocks, ledger } = coordinator
   const rights = new ContentRights(coordinator.content, async user => await catalog.list(user))
@@ -160,6 +164,7 @@ export async function openService(
     joinCodes,
     joinTokens,
     invitations,
+    page: await LabPage.open({ store, jobList, coordinator }),
     templates,
     orders,
     jobList,

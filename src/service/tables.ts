@@ -1,4 +1,5 @@
 import { stored } from '../kernel/stored.ts'
+import type { PageSettings } from '../model/lab-page.ts'
 import type {
   ApiKey,
   InvitationRecord,
@@ -28,6 +29,7 @@ export const JOIN_TOKENS = stored('join-token').collection<JoinTokenRecord>()
 export const INVITATIONS = stored('invitation').collection<InvitationRecord>()
 /** present once the API is served over libp2p; holds the coordinator's public name */
 export const PEER_API = stored('peer-api').value<{ readonly name?: string; readonly description?: string }>()
+export const LAB_PAGE = stored('lab-page').value<PageSettings>()
 /** expiry times of revoked access tokens, by token id */
 export const REVOKED_TOKENS = stored('ended-token').collection<number>()
 /** by cookie hash */

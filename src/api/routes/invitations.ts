@@ -22,7 +22,9 @@ const NewInvitation = Type.Object(
     ),
     lifeMs: Type.Optional(Type.Number({ minimum: 1, maximum: 36_500 * DAY_MS, description: 'default: until revoked' })),
     spending: Type.Optional(Type.Boolean({ description: 'whether volunteers may log in; default true' })),
-    addresses: Addresses
+    addresses: Addresses,
+    web: Type.Optional(Type.Boolean({ description: 'serve the public page, where browsers can lend; default false' })),
+    url: Type.Optional(Type.String({ maxLength: 300, description: 'where a reverse proxy serves that page' }))
   },
   closed
 )

@@ -21,6 +21,8 @@ export function define(command: Command, run: Run): void {
     .option('--expires <time>', 'how long it can be accepted, like 30d; default: until revoked', parseDurationOption)
     .option('--no-spending', 'volunteers can lend, but not log in to spend their earnings')
     .option('--address <host:port>', 'address to try first, such as a DNS name; repeatable', repeatable)
+    .option('--web', 'serve a public page where anyone can lend a browser tab, and print its link')
+    .option('--url <url>', 'where a reverse proxy serves that page; implies --web')
     .allowExcessArguments(false)
     .action(run(invite))
   withCoordinator(addCommand(command, 'list', 'list the invitations')).action(run(list))
@@ -34,24 +36,41 @@ interface InviteCommand extends CommandOptions {
   readonly expires?: number
   readonly spending: boolean
   readonly address?: readonly string[]
+  readonly web?: boolean
+  readonly url?: string
 }
 
-async function invite({ data, output, name, description, expires, spending, address }: InviteCommand): Promise<void> {
+async function invite(command: InviteCommand): Promise<void> {
+  const { data, output, name, description, expires, spending, address, web, url } = command
   const client = await coordinatorToInviteTo(data)
   const made = await client.post<InvitationView>(PATH, {
     name,
     description,
     lifeMs: expires,
     spending,
-    addresses: address
+    addresses: address,
+    web,
+    url
   })
-  printResult(output, made, made.invitation)
+  printResult(output, made, made.link ?? made.invitation)
   if (output === 'json') return
+  if (made.link === undefined) explainInvitation(made)
+  else explainLink(made)
+  if (url === undefined) await warnIfUnreachable(made.invitation)
+}
+
+function explainInvitation(made: InvitationView): void {
   say(`Pass this line on, or publish it. Volunteers lend a machine to ${made.name} with:`)
   say('  nightshift lend INVITATION')
   if (made.spending) say('  nightshift login INVITATION      later, to spend their earnings here')
   say(`It gives no access to files. "nightshift invite revoke ${made.id}" ends it.`)
-  await warnIfUnreachable(made.invitation)
+}
+
+function explainLink({ name, id }: InvitationView): void {
+  say(`Pass this link on, or publish it. On that page, anyone can lend a browser tab or a Linux machine to ${name}.`)
+  say('  nightshift page about FILE      describe your work, in Markdown')
+  say("  nightshift page show JOB        show a job's progress")
+  say(`It gives no access to files. "nightshift invite revoke ${id}" closes the page.`)
 }
 
 /** The coordinator that commands use. If there is none, a public one is started in the background. */
@@ -89,6 +108,7 @@ async function list({ data, output }: CommandOptions): Promise<void> {
     id: row => row.id,
     name: row => row.name,
     spending: row => (row.spending ? 'yes' : 'no'),
+    ...(invitations.some(({ link }) => link !== undefined) ? { link: (row: InvitationView) => row.link ?? '' } : {}),
     created: row => time(row.createdAt),
     expires: ({ revoked, expiresAt }) => (revoked ? 'revoked' : expiresAt === undefined ? 'never' : time(expiresAt))
   })

@@ -26,7 +26,7 @@ export function withRemoteApi(command: Command): Command {
       'also serve the API on this address; requires TLS or a TLS-terminating proxy',
       apiAddress
     )
-    .option('--tls-cert <file>', 'TLS certificate chain (PEM)')
+    .option('--tls-cert <file>', 'TLS certificate chain (PEM), for --api-listen and the public page')
     .option('--tls-key <file>', 'TLS private key (PEM)')
     .option('--api-proxy <ip>', 'address of a reverse proxy whose forwarding headers are trusted', proxyIp)
 }
@@ -47,24 +47,22 @@ function proxyIp(text: string): string {
  * Validates the remote API options before startup.
  * @throws NS_E_USAGE if keys would be sent unencrypted, NS_E_CONFIG for an unusable certificate
  */
-export async function remoteApiOf(command: RemoteApiCommand): Promise<Pick<ServedCoordinatorOptions, 'remoteApi'>> {
+export async function remoteApiOf(
+  command: RemoteApiCommand
+): Promise<Pick<ServedCoordinatorOptions, 'remoteApi' | 'webAccess'>> {
   const { apiListen, tlsCert, tlsKey, apiProxy: proxy } = command
-  if (apiListen === undefined) {
-    if (tlsCert === undefined && tlsKey === undefined && proxy === undefined) return {}
-    throw new NightshiftError('NS_E_USAGE', 'TLS and proxy options require --api-listen', {
-      remedy: 'add --api-listen 0.0.0.0:4800'
-    })
-  }
   if ((tlsCert === undefined) !== (tlsKey === undefined))
     throw new NightshiftError('NS_E_USAGE', '--tls-cert and --tls-key must be used together', {
       remedy: 'name both: --tls-cert FILE --tls-key FILE'
     })
   const tls = tlsCert === undefined || tlsKey === undefined ? undefined : await readTls(tlsCert, tlsKey)
+  const webAccess = { tls, proxy }
+  if (apiListen === undefined) return { webAccess }
   if (tls === undefined && proxy === undefined && !/^(localhost|127\.[\d.]+|::1)$/.test(apiListen.host))
     throw new NightshiftError('NS_E_USAGE', `keys and data would cross the network to ${apiListen.host} unencrypted`, {
       remedy: 'add --tls-cert FILE --tls-key FILE; or --api-proxy IP behind a TLS-terminating proxy'
     })
-  return { remoteApi: { ...apiListen, tls, proxy } }
+  return { remoteApi: { ...apiListen, tls, proxy }, webAccess }
 }
 
 async function readTls(certFile: string, keyFile: string): Promise<{ readonly cert: string; readonly key: string }> {

@@ -67,7 +67,14 @@ export const SERVICE_SCHEMAS = {
     expiresAt: optional(number),
     revoked: flag,
     spending: boolean,
-    addresses: list(text)
+    addresses: list(text),
+    web: optional(object({ origin: optional(text) }))
+  }),
+  'lab-page': object({
+    about: text,
+    jobs: list(object({ id: text, title: text })),
+    hidden: list(text),
+    allowed: list(text)
   }),
   'peer-api': object({ name: optional(text), description: optional(text) }),
   'ended-token': number,

@@ -6,10 +6,11 @@ import { peerIdFromPublicKey, peerIdFromString } from '@libp2p/peer-id'
 import { ed25519, x25519 } from '@noble/curves/ed25519.js'
 import { TokenBucket } from '../../util/limits/rate.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
-import { ownOpenFileLimit } from '../../util/open-files.ts'
+import { hasSpareFiles, ownOpenFileLimit } from '../../util/open-files.ts'
 import { hostNetwork, plainIp } from '../addresses.ts'
 import { isHandshakeFailure } from '../dial-errors.ts'
 import { toError } from '../stream-io.ts'
+import { type PeerListener, type WebHandler, webProtocolOf } from '../web/web-handler.ts'
 
 // Connections are rate-limited per host before the expensive handshake identifies the peer, so an attacker behind the
 // same NAT or proxy can lock out the owner's machines. A rejected node redials with an admission ticket, which takes
@@ -20,8 +21,8 @@ const MAGIC = Buffer.from('nsticket')
 const OFFSET = { key: MAGIC.length, time: MAGIC.length + 32, code: MAGIC.length + 38, end: MAGIC.length + 70 } as const
 const TICKET_RATE = { perSecond: 1, burst: 4 } as const
 const REMEMBERED_PEERS = 1024
-/** Limits for connections awaiting a ticket. Tickets arrive immediately, so the oldest can be evicted. */
-const WAITING = { max: Math.min(128, ownOpenFileLimit() / 16), ms: 1000 } as const
+/** Limits for connections that have sent nothing yet. First bytes arrive immediately, so the oldest can be evicted. */
+const WAITING = { max: Math.min(128, ownOpenFileLimit() / 16), ms: 1000, sharedMs: 3000 } as const
 
 interface PeerState {
   readonly secret: Uint8Array
@@ -111,9 +112,18 @@ export async function dialWithTicket<Options extends Pick<DialTransportOptions, 
   }
 }
 
-/** Rejects sockets before libp2p sees them: it needs almost 1 ms each, and a host can open thousands per second. */
-export function guardListener(server: Server, admits: (host: string) => boolean, tickets: AdmissionTickets): void {
+/**
+ * Rejects sockets before libp2p sees them: it needs almost 1 ms each, and a host can open thousands per second.
+ * While the port also serves browsers, every socket waits for its first bytes, which show what it speaks.
+ */
+export function guardListener(
+  server: Server,
+  admits: (host: string) => boolean,
+  tickets: AdmissionTickets,
+  web?: WebHandler
+): void {
   const [accept] = server.listeners('connection') as [(socket: Socket) => void]
+  const peers: PeerListener = { admits, accept: socket => (server.listening ? accept(socket) : void socket.destroy()) }
   const waiting = new Map<Socket, NodeJS.Timeout>()
   const endWait = (socket: Socket): void => {
     clearTimeout(waiting.get(socket))
@@ -129,15 +139,25 @@ export function guardListener(server: Server, admits: (host: string) => boolean,
     // Undefined if already disconnected.
     const ip = socket.remoteAddress
     if (ip === undefined) return void socket.destroy()
-    if (admits(hostNetwork(plainIp(ip)))) return accept(socket)
+    const host = hostNetwork(plainIp(ip))
+    const isShared = web?.isOpen() === true
+    if (!isShared && admits(host)) return accept(socket)
     if (waiting.size >= WAITING.max) refuse(waiting.keys().next().value as Socket)
-    waiting.set(socket, setTimeout(refuse, WAITING.ms, socket))
+    waiting.set(socket, setTimeout(refuse, isShared ? WAITING.sharedMs : WAITING.ms, socket))
     socket.on('error', () => endWait(socket))
     socket.once('data', (first: Buffer) => {
-      if (!server.listening || !tickets.take(first.subarray(0, OFFSET.end))) return refuse(socket)
+      if (!server.listening) return refuse(socket)
       endWait(socket)
+      const protocol = webProtocolOf(first)
+      if (isShared && protocol !== undefined) {
+        socket.pause().unshift(first)
+        if (!hasSpareFiles() || !web.accept(socket, protocol, peers)) refuse(socket)
+        return
+      }
+      const hasTicket = tickets.take(first.subarray(0, OFFSET.end))
+      if (!hasTicket && !(isShared && admits(host))) return refuse(socket)
       accept(socket)
-      socket.unshift(first.subarray(OFFSET.end))
+      socket.unshift(hasTicket ? first.subarray(OFFSET.end) : first)
     })
   })
 }

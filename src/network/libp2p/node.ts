@@ -36,6 +36,7 @@ import { RelayTransport } from './relay-transport.ts'
 import { relayServer } from './relay-server.ts'
 import type { Traffic } from './traffic.ts'
 import { fallBackToProxy } from './proxy-fallback.ts'
+import type { WebHandler } from '../web/web-handler.ts'
 
 const MAX_PEER_RECORDS = 4096
 const REJECT_DELAY_MS = 100
@@ -92,6 +93,8 @@ interface NodeInit {
   readonly mayRelay?: (from: string, to: string) => boolean
   /** called for every peer seen on the local network; no discovery without it */
   readonly onDiscovered?: (peer: PeerInfo) => void
+  /** serves browsers on the listening ports; default none */
+  readonly web?: WebHandler
 }
 
 /** Creates a libp2p node with resource limits, without starting it. */
@@ -113,7 +116,11 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
     return false
   }
   const admits = (host: string, now = performance.now()): boolean =>
-    hasDescriptors(now) && (local || hasHandshakeSlot(host)) && dials.of(host, now).tryTake(now)
+    hasDescriptors(now) &&
+    (local || hasHandshakeSlot(host)) &&
+    dials.of(host, now).tryTake(now, 1 / (init.web?.allowanceOf(host) ?? 1))
+  const tickets = new AdmissionTickets(init.privateKey, init.isAllowlisted)
+  const guard = (server: Server): void => guardListener(server, admits, tickets, init.web)
   // The relay's claim of the peer id is unverified, but a false one gains only a second rate bucket.
   const relayedHost = (address: Multiaddr): string =>
     `${init.isAllowlisted?.(peerOf(address) ?? '') === true ? 'named ' : ''}${hostAt(address)}`
@@ -131,10 +138,7 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
       appendAnnounce: [...init.announce],
       announceFilter: addresses => node.services.own.announced(addresses)
     },
-    transports: [
-      boundedTcp(local, init.policy, admits, new AdmissionTickets(init.privateKey, init.isAllowlisted), publicRelays),
-      relays.create
-    ],
+    transports: [boundedTcp(local, init.policy, guard, tickets, publicRelays), relays.create],
     ...encryption(init.protector),
     streamMuxers: [
       boundedMuxer({ maxInboundStreams: 256, maxOutboundStreams: 256 }, { local, isAllowlisted: init.isAllowlisted })
@@ -197,7 +201,7 @@ async function countDial(policy: DialPolicy | undefined, address: Multiaddr, opt
 function boundedTcp(
   local: boolean,
   policy: DialPolicy | undefined,
-  admits: (host: string) => boolean,
+  guard: (server: Server) => void,
   tickets: AdmissionTickets,
   publicRelays: PublicRelays | undefined
 ): ReturnType<typeof tcp> {
@@ -220,7 +224,7 @@ function boundedTcp(
     transport.createListener = options => {
       // A libp2p internal missing from its public types.
       const listener = createListener(options) as Listener & { readonly server: Server }
-      guardListener(listener.server, admits, tickets)
+      guard(listener.server)
       return listener
     }
     return transport

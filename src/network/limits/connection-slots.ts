@@ -32,6 +32,8 @@ interface SlotsInit {
   readonly isWanted: (peer: string) => boolean
   /** whether the peer's address is configured; default never */
   readonly isConfigured?: (peer: string) => boolean
+  /** the multiple of the per-host limit that a host gets; default 1 */
+  readonly allowanceOf?: (host: string) => number
   readonly clock: Clock
   readonly log: Logger
 }
@@ -72,16 +74,15 @@ export class ConnectionSlots {
     const untrusted = this.#untrusted(all.filter(isOpen)).filter(isInbound)
     if (untrusted.includes(connection)) {
       const host = hostAt(connection.remoteAddr)
-      const max = hostLimit(connection)
+      const allowance = this.#init.allowanceOf?.(host) ?? 1
+      const max = hostLimit(connection) * allowance
       const hosts = untrusted.map(({ remoteAddr }) => hostAt(remoteAddr))
       if (hosts.filter(other => other === host).length > max)
         return this.#close(connection, `${max} untrusted peers from ${host} are connected`)
       const subnet = widenIpv6Prefix(host)
-      if (hosts.filter(other => widenIpv6Prefix(other) === subnet).length > HOSTS_PER_SUBNET * UNTRUSTED_PER_HOST)
-        return this.#close(
-          connection,
-          `${HOSTS_PER_SUBNET * UNTRUSTED_PER_HOST} untrusted peers from ${subnet} are connected`
-        )
+      const subnetMax = Math.max(HOSTS_PER_SUBNET, allowance) * UNTRUSTED_PER_HOST
+      if (hosts.filter(other => widenIpv6Prefix(other) === subnet).length > subnetMax)
+        return this.#close(connection, `${subnetMax} untrusted peers from ${subnet} are connected`)
     }
     // The excess can be more than one, since a known peer becomes untrusted again when it returns its lease.
     for (const one of excessConnections(untrusted, connection))

@@ -1,0 +1,93 @@
+import type { IncomingMessage } from 'node:http'
+import { STATUS_CODES } from 'node:http'
+import type { Duplex } from 'node:stream'
+import type { FastifyInstance } from 'fastify'
+import { WebSocketServer } from 'ws'
+import { scopeOf } from '../../network/addresses.ts'
+import type { PeerListener } from '../../network/web/web-handler.ts'
+import { asTcpSocket, WEBSOCKET_OPTIONS } from '../../network/web/websocket-stream.ts'
+import type { Service } from '../../service/service.ts'
+import { TokenBucket } from '../../util/limits/rate.ts'
+import type { Logger } from '../../util/logger.ts'
+import { connectionKey, releaseConnection } from '../connection-limit.ts'
+import { createServer, type RemoteAccess } from '../server.ts'
+import { clientIp, type ClientLimits, hostOfIp } from './clients.ts'
+import type { PageFiles } from './files.ts'
+import { pageRoutes } from './routes.ts'
+
+/** Each worker on loopback counts as a host. Tabs behind an undeclared local proxy share this address instead. */
+const UNKNOWN_CLIENT = '0.0.0.0'
+
+export interface PageServerInit {
+  readonly service: Service
+  readonly files: PageFiles
+  readonly limits: ClientLimits
+  readonly peers: PeerListener
+  readonly access: RemoteAccess
+  /** whether this server gets plain HTTP although the coordinator has a certificate */
+  readonly isUnencrypted: boolean
+  readonly log: Logger
+}
+
+/** An HTTP server that does not listen: it is handed its connections. */
+export async function createPageServer(init: PageServerInit): Promise<FastifyInstance> {
+  const { service, files, limits, access, isUnencrypted, log } = init
+  const server = createServer('public page', log, access)
+  server.addHook('onRequest', async ({ raw }, reply) => {
+    if (!limits.admitRequest(reply.raw, hostOfIp(clientIp(raw, access.proxy))))
+      return await reply.status(429).header('retry-after', '5').send('Too many requests from this address.')
+    const [link] = service.invitations.webOrigins()
+    if (link === undefined) return await reply.status(404).header('connection', 'close').send('This page is closed.')
+    if (isUnencrypted && link.startsWith('https:')) return await reply.redirect(`${link}/`)
+    return undefined
+  })
+  server.addHook('onSend', async ({ raw }, _, payload) => {
+    if (Buffer.isBuffer(payload)) limits.chargeBytes(hostOfIp(clientIp(raw, access.proxy)), payload.length)
+  })
+  pageRoutes(server, service, files)
+  serveWebSockets(server, init)
+  await server.ready()
+  // Node starts to enforce its header timeout at this event.
+  server.server.emit('listening')
+  return server
+}
+
+function serveWebSockets({ server }: FastifyInstance, init: PageServerInit): void {
+  const { service, limits, peers, access, log } = init
+  const webSockets = new WebSocketServer(WEBSOCKET_OPTIONS)
+  const warnings = new TokenBucket(1 / 600, 1, performance.now())
+  server.on('upgrade', (request: IncomingMessage, socket: Duplex, head: Buffer) => {
+    socket.on('error', () => socket.destroy())
+    const origins = service.invitations.webOrigins()
+    // Any website could otherwise connect its visitors, each of whom would count as an independent host. The Host
+    // header proves nothing, because of DNS rebinding.
+    if (!origins.includes(request.headers.origin ?? '')) return refuse(socket, 403)
+    const seen = clientIp(request, access.proxy)
+    const isUnknown = seen === access.proxy || (scopeOf(seen) === 'loopback' && !origins.every(isLocalOrigin))
+    if (isUnknown && warnings.tryTake(performance.now()))
+      log.warn(
+        { remedy: `start the coordinator with --api-proxy ${seen}, and have the proxy send X-Forwarded-For` },
+        'tabs connect without their own address, so they count as one host'
+      )
+    const ip = isUnknown ? UNKNOWN_CLIENT : seen
+    const host = hostOfIp(ip)
+    if (!peers.admits(host)) return refuse(socket, 429)
+    webSockets.handleUpgrade(request, socket, head, webSocket => {
+      limits.release(connectionKey(request.socket))
+      releaseConnection(server, request.socket)
+      const port = request.socket.remotePort ?? 1
+      peers.accept(asTcpSocket(webSocket, { ip, port, chargeMessage: () => limits.chargeMessage(host) }))
+    })
+  })
+}
+
+function isLocalOrigin(origin: string): boolean {
+  return /^(localhost|127\.[\d.]+|\[::1\])$/.test(new URL(origin).hostname)
+}
+
+function refuse(socket: Duplex, status: number): void {
+  const response = `HTTP/1.1 ${status} ${STATUS_CODES[status]}\r\nconnection: close\r\ncontent-length: 0\r\n\r\n`
+  // After a reset, the client might not get to read the response.
+  socket.end(response)
+  setTimeout(() => socket.destroy(), 1000).unref()
+}

@@ -1,0 +1,61 @@
+import { Type } from '@sinclair/typebox'
+import { MAX_ABOUT_CHARS, MAX_TITLE_CHARS, type PageSettings } from '../../model/lab-page.ts'
+import type { Service } from '../../service/service.ts'
+import { ById, type Routes } from './common-schemas.ts'
+
+const closed = { additionalProperties: false }
+const About = Type.Object({ about: Type.String({ maxLength: MAX_ABOUT_CHARS, description: 'Markdown' }) }, closed)
+const Title = Type.Object(
+  { title: Type.Optional(Type.String({ maxLength: MAX_TITLE_CHARS, description: "default: the job's name" })) },
+  closed
+)
+
+export interface PageStatus extends PageSettings {
+  /** absent while no invitation for the web is valid */
+  readonly link?: string | undefined
+}
+
+/** What the lab's public page shows. Every route answers with the settings. */
+export function pageSettingsRoutes(server: Routes, { page, invitations }: Service): void {
+  const config = { isForAdmins: true }
+  const status = (): PageStatus => ({ link: invitations.forWeb()[0]?.link, ...page.settings })
+  const after = async (change: Promise<void>): Promise<PageStatus> => await change.then(status)
+  server.get('/page', { config, schema: { summary: 'The settings of the public page' } }, async () => status())
+  server.put(
+    '/page/about',
+    { config, schema: { summary: 'Describe the lab on the public page', body: About } },
+    async ({ body }) => await after(page.setAbout(body.about))
+  )
+  server.put(
+    '/page/jobs/:id',
+    { config, schema: { summary: "Show a job's progress on the public page", params: ById, body: Title } },
+    async ({ user, params, body }) => await after(page.showJob(user, params.id, body.title))
+  )
+  server.delete(
+    '/page/jobs/:id',
+    { config, schema: { summary: 'Take a job off the public page', params: ById } },
+    async ({ user, params }) => await after(page.removeJob(user, params.id))
+  )
+  for (const [method, isIn] of [
+    ['PUT', true],
+    ['DELETE', false]
+  ] as const) {
+    server.route({
+      method,
+      url: '/page/hidden/:id',
+      config,
+      schema: { summary: isIn ? 'Leave a name out of the rankings' : 'Rank a name again', params: ById },
+      handler: async ({ params }) => await after(page.setHidden(params.id, isIn))
+    })
+    server.route({
+      method,
+      url: '/page/allowed/:id',
+      config,
+      schema: {
+        summary: isIn ? 'Let a room of computers lend from one IP address' : 'Give an IP address the usual limits',
+        params: ById
+      },
+      handler: async ({ params }) => await after(page.setAllowed(params.id, isIn))
+    })
+  }
+}

@@ -1,0 +1,36 @@
+import type { LabView } from '../model/lab-page.ts'
+import { byId, setText } from './dom.ts'
+import { showLab } from './lab.ts'
+import { LendingControls } from './lending-controls.ts'
+
+const REFRESH_MS = 10_000
+const RETRY_MS = 3000
+
+let controls: LendingControls | undefined
+const readyText = byId('state').textContent
+
+async function fetchLab(): Promise<LabView | undefined> {
+  const timeout = new AbortController()
+  setTimeout(() => timeout.abort(), REFRESH_MS)
+  try {
+    const response = await fetch('/lab.json', { signal: timeout.signal })
+    return response.ok ? ((await response.json()) as LabView) : undefined
+  } catch {
+    return undefined
+  }
+}
+
+/** After a failure, the last figures stay. A hidden page fetches nothing. */
+async function refresh(): Promise<void> {
+  const lab = controls !== undefined && document.hidden ? undefined : await fetchLab()
+  if (controls === undefined)
+    setText(byId('state'), lab === undefined ? 'The lab does not answer. Trying again …' : readyText)
+  if (lab !== undefined) {
+    showLab(lab)
+    controls ??= new LendingControls(lab, document.querySelector('main')?.dataset['build'] ?? '')
+    controls.update(lab)
+  }
+  setTimeout(() => void refresh(), controls === undefined ? RETRY_MS : REFRESH_MS)
+}
+
+await refresh()
