@@ -3,7 +3,7 @@ const RULES = ['market', 'verification', 'ledger', 'kernel']
 
 /** Top to bottom. A directory imports only from its own layer and those below. */
 const LAYERS = [
-  ['cli', 'sdk', 'commands/client', 'api', 'cluster', 'compat', 'dashboard', 'lab-page', 'index.ts'],
+  ['cli', 'sdk', 'commands/client', 'api', 'cluster', 'compat', 'dashboard', 'tab', 'lab-page', 'index.ts'],
   ['node', 'commands/worker'],
   ['service', 'commands/service'],
   ['coordinator', 'worker', 'commands/scheduler'],

@@ -10,6 +10,7 @@ import { writeCodeCache } from './code-cache.mjs'
 import { buildDashboard } from './dashboard.mjs'
 import { buildLabPage } from './lab-page.mjs'
 import { writeNotices } from './notices.mjs'
+import { buildTab } from './tab.mjs'
 
 const root = fileURLToPath(new URL('..', import.meta.url))
 const dist = join(root, 'dist')
@@ -44,13 +45,14 @@ const PROCESSES = {
 }
 
 /** Static files served by nodes. */
-const SERVED = /^(static|lab-page|dashboard)[\\/]/
+const SERVED = /^(static|tab|lab-page|dashboard)[\\/]/
 
 const builds = [PROGRAM, COMMANDS, ...Object.entries(PROCESSES).map(([name, file]) => ({ [name]: file }))]
 const chunks = (await Promise.all(builds.map(build))).flat()
 const codeCache = await writeCodeCache(dist, chunks)
 const pageModules = await buildDashboard(root, dist)
 await buildLabPage(root, dist)
+const tabModules = await buildTab(root, dist)
 await copyPages()
 await copyFile(join(root, 'src/data/blocks/nightshift_warm.py'), join(dist, 'static/nightshift_warm.py'))
 await copyFile(join(root, 'src/commands/python-env/probe.py'), join(dist, 'static/python-probe.py'))
@@ -59,7 +61,7 @@ await copyFile(join(root, 'src/commands/runtime/observer/observer.pl'), join(dis
 await writeFile(join(dist, 'static/commit'), currentCommit())
 await copyFile(join(root, 'src/commands/runtime/launcher.pl'), join(dist, 'static/launcher.pl'))
 await copyFile(join(root, 'src/commands/runtime/fuse/relay.pl'), join(dist, 'static/fuse-relay.pl'))
-await writeNotices(root, dist, [...chunks.flatMap(chunk => chunk.moduleIds), ...pageModules])
+await writeNotices(root, dist, [...chunks.flatMap(chunk => chunk.moduleIds), ...pageModules, ...tabModules])
 await chmod(join(dist, 'cli/main.js'), 0o755)
 await removeOld(
   new Set([

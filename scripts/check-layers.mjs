@@ -3,6 +3,7 @@
 import { cruise, format } from 'dependency-cruiser'
 import config from '../config/dependency-cruiser.cjs'
 import { portabilityProblems } from './check-portable.mjs'
+import { TAB_PROGRAMS } from './tab.mjs'
 
 /** Imports against the main direction, which only a contrived interface could remove. */
 const EXCEPTIONS = new Map([
@@ -12,22 +13,6 @@ const EXCEPTIONS = new Map([
   ['sdk → cluster', 'a job can start a temporary cluster, whose nodes are controlled through the client'],
   ['sdk → commands', 'the client has a map() method, and a map uses the client']
 ])
-
-/** The worker's core and the runners, with all that they import, also run in browsers. */
-const PORTABLE = [
-  ...['worker', 'restore', 'reports', 'task-runner', 'effect-runner'].map(name => `src/worker/${name}.ts`),
-  'src/node/event-loop.ts',
-  'src/runtime/runner/python-runner.ts',
-  'src/runtime/runner/wasm-runner.ts',
-  'src/network/blob-client.ts',
-  'src/network/blob-server.ts',
-  'src/network/control/streams.ts',
-  'src/network/pings.ts',
-  'src/network/libp2p/muxer.ts',
-  'src/runtime/sandbox/task-session.ts',
-  'src/storage/content-locks.ts',
-  'src/storage/content-provenance.ts'
-]
 
 const { output: result } = await cruise(['src'], { ...config.options, ruleSet: config, validate: true })
 const { output, exitCode } = await format(result, { outputType: 'err' })
@@ -50,7 +35,7 @@ const problems = [
     .filter(edge => !EXCEPTIONS.has(edge) && !EXCEPTIONS.has(reversed(edge)))
     .map(edge => `${edge} has a reverse: ${imports.get(edge)[0]} (${imports.get(edge).length} in all)`),
   ...[...EXCEPTIONS.keys()].filter(edge => !mutual.includes(edge)).map(edge => `${edge} needs no exception any more`),
-  ...(await portabilityProblems(PORTABLE))
+  ...(await portabilityProblems(Object.values(TAB_PROGRAMS)))
 ]
 for (const problem of problems) console.error(problem)
 const excepted = [...EXCEPTIONS.keys()].flatMap(edge => imports.get(edge) ?? [])

@@ -87,6 +87,10 @@ export const REASONS: Readonly<Record<ReasonCode, Explanation>> = {
     'The worker does not offer the requested container runtime.',
     'Remove `runtime` from the manifest, or start the worker with `--runtime`.'
   ],
+  BROWSER_LIMIT: [
+    'A browser tab lacks the stack, the memory or a WebAssembly instruction for the task, and has returned it.',
+    'Connect a native worker, or recurse less deeply. It counts against neither the app nor the tab.'
+  ],
   IMAGE_REFUSED: [
     "The image is too large, excluded by the worker's policy, or not confirmed by its registry.",
     "Use another image, or change the worker's `images` setting or `--max-image-size`."

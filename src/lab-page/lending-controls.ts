@@ -129,7 +129,7 @@ export class LendingControls {
 
   async #exportKey(): Promise<void> {
     const key = await this.#lender()
-      .then(async lender => await lender.exportKey())
+      .then(async lender => await lender.exportKey(this.#lab.invitation))
       .catch(() => undefined)
     if (key === undefined) return setText(byId('peer'), 'The key could not be read. Reload this page, and try again.')
     const href = URL.createObjectURL(new Blob([key], { type: 'application/json' }))

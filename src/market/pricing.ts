@@ -80,7 +80,7 @@ export function clampPrice(price: bigint, minimum: bigint | undefined, maximum: 
   return maximum !== undefined && price > maximum ? maximum : price
 }
 
-const STRENGTH: Readonly<Record<Isolation, number>> = { process: 0, namespaces: 1, container: 2 }
+const STRENGTH: Readonly<Record<Isolation, number>> = { process: 0, browser: 1, namespaces: 2, container: 3 }
 
 /** The offer's isolation applies to all platforms except containers. */
 function isolationOf(platform: string, offer: Pick<OfferView, 'isolation'>): Isolation {

@@ -276,4 +276,4 @@ function gpuClass(gpus: readonly Gpu[]): string {
 }
 
 /** Sandbox isolation levels, strongest first. */
-export type Isolation = 'container' | 'namespaces' | 'process'
+export type Isolation = 'container' | 'namespaces' | 'browser' | 'process'

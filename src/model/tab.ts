@@ -13,7 +13,15 @@ export interface Lender {
   /** Lends until `stop`. Failures arrive as a status. */
   readonly startLending: (options: LendingOptions) => TabLending
   /** The content of a file for `nightshift wallet import`; undefined if this browser has never lent. */
-  readonly exportKey: () => Promise<string | undefined>
+  readonly exportKey: (invitation: string) => Promise<string | undefined>
+}
+
+/** An exported key, as JSON. */
+export interface KeyFile {
+  /** the 32 private bytes of an Ed25519 key, in hex */
+  readonly seed: string
+  /** of the lab where it has earned */
+  readonly invitation: string
 }
 
 export interface LendingOptions {
@@ -33,7 +41,7 @@ export interface LendingOptions {
 }
 
 export interface TabLending {
-  /** Running tasks above the new number are finished first. */
+  /** The newest tasks above this number are ended, and run again elsewhere. */
   readonly setSlots: (slots: number) => void
   /** Ends all tasks at once. Resolves when their leases are returned and the connection is closed. */
   readonly stop: () => Promise<void>

@@ -211,6 +211,7 @@ export type FailureCode =
   | 'PROGRAM_MISSING'
   | 'ENGINE_GONE'
   | 'DISK_FULL'
+  | 'BROWSER_LIMIT'
   | 'CANCELLED'
 
 export type TaskOutcome = { readonly ok: true; readonly usage: Usage; readonly logs: TaskLogs } | FailedOutcome

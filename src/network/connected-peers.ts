@@ -1,8 +1,9 @@
+import { unref } from '#timers'
 import type { Clock } from '../model/services.ts'
 import type { PeerIntroduction } from '../protocol/transport.ts'
 import { deadline } from '../util/deadline.ts'
 import type { ControlSession } from './control/session.ts'
-import type { NetworkNode } from './libp2p/node.ts'
+import type { Pings } from './pings.ts'
 
 const CHECK_MS = 5_000
 /** Only peers idle for this long are pinged. */
@@ -20,7 +21,7 @@ interface ConnectedPeer {
 }
 
 interface ConnectedPeersInit {
-  readonly node: NetworkNode
+  readonly node: { readonly services: { readonly ping: Pick<Pings, 'ping'> } }
   readonly clock: Clock
   readonly onDead: (session: ControlSession, quietMs: number) => void
 }
@@ -37,7 +38,7 @@ export class ConnectedPeers {
 
   constructor(init: ConnectedPeersInit) {
     this.#init = init
-    this.#timer = setInterval(() => this.#checkQuietPeers(), CHECK_MS).unref()
+    this.#timer = unref(setInterval(() => this.#checkQuietPeers(), CHECK_MS))
   }
 
   add(session: ControlSession): void {

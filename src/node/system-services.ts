@@ -1,4 +1,4 @@
-import { randomBytes, randomInt } from 'node:crypto'
+import { randomBytes, randomFraction } from '#crypto'
 import type { Clock, Random } from '../model/services.ts'
 
 /** Maximum lag behind the wall clock before jumping forward. */
@@ -26,8 +26,4 @@ export const systemClock: Clock = steadyClock(
 )
 
 /** The operating system's randomness. */
-export const systemRandom: Random = {
-  bytes: length => randomBytes(length),
-  // unlike randomBytes, randomInt buffers its entropy
-  fraction: () => randomInt(2 ** 47) / 2 ** 47
-}
+export const systemRandom: Random = { bytes: randomBytes, fraction: randomFraction }

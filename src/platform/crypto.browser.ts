@@ -43,6 +43,10 @@ export function randomBytes(length: number): Uint8Array {
   return crypto.getRandomValues(new Uint8Array(length))
 }
 
+export function randomFraction(): number {
+  return Buffer.from(randomBytes(6)).readUIntBE(0, 6) / 2 ** 48
+}
+
 export function timingSafeEqual(a: Uint8Array, b: Uint8Array): boolean {
   return equalBytes(a, b)
 }

@@ -1,5 +1,5 @@
 import { createHash, createPrivateKey, createPublicKey, hash, type KeyObject, sign, verify } from 'node:crypto'
-import { randomBytes as nodeRandomBytes, timingSafeEqual as nodeTimingSafeEqual } from 'node:crypto'
+import { randomBytes as nodeRandomBytes, randomInt, timingSafeEqual as nodeTimingSafeEqual } from 'node:crypto'
 
 /** Strings are hashed as UTF-8. */
 export interface Sha256 {
@@ -24,6 +24,12 @@ export function sha256Bytes(data: string | Uint8Array): Buffer {
 
 export function randomBytes(length: number): Uint8Array {
   return nodeRandomBytes(length)
+}
+
+/** Uniform in [0, 1). */
+export function randomFraction(): number {
+  // unlike randomBytes, randomInt buffers its entropy
+  return randomInt(2 ** 47) / 2 ** 47
 }
 
 /** Both must have the same length. */

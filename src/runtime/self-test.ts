@@ -1,9 +1,21 @@
-import { randomUUID } from 'node:crypto'
+import { Buffer } from '#buffer'
+import { randomBytes } from '#crypto'
 import type { Platform } from '../model/block.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { Executor, InputFile, Task, TaskIo, TaskOutcome } from '../model/task.ts'
 
 const INPUT = Buffer.from('nightshift')
+
+/** Copies its input; see test/runtime/python-contract.slow.test.ts for what a task may expect. */
+const PYTHON_PROGRAM =
+  'import os\nopen(os.environ["TASK_RESULTS_DIR"] + "/copy", ' +
+  '"wb").write(open(os.environ["TASK_DIR"] + "/data.bin", "rb").read())\n'
+
+/** Copies its input; the source is test/runtime/fixtures/copy.wat. */
+const WASM_MODULE =
+  'AGFzbQEAAAABHQRgCX9/f39/fn5/fwF/YAR/f39/AX9gAX8AYAAAAooBBBZ3YXNpX3NuYXBzaG90X3ByZXZpZXcxCXBhdGhfb3BlbgAAFndhc2lfc25hcHNob3RfcHJldmlldzEHZmRfcmVhZAABFndhc2lfc25hcHNob3RfcHJldmlldzEIZmRfd3JpdGUAARZ3YXNpX3NuYXBzaG90X3ByZXZpZXcxCXByb2NfZXhpdAACAwIBAwUDAQACBxMCBm1lbW9yeQIABl9zdGFydAAECowBAYkBAEEFQQBBAEEIQQBCAkIAQQBBEBAABEBBChADC0EGQQBBCEEEQQFCwABCAEEAQRQQAARAQQsQAwtBIEGACDYCAANAQSRBgIAENgIAQRAoAgBBIEEBQRgQAQRAQQwQAwtBGCgCAARAQSRBGCgCADYCAEEUKAIAQSBBAUEcEAIEQEENEAMLDAELCwsLEgEAQQALDGRhdGEuYmluY29weQ=='
+
+export type WasmPlatform = Extract<Platform, 'python-wasm' | 'wasm'>
 
 /**
  * Runs a real task whose program copies `data.bin` to a result named `copy`.
@@ -39,7 +51,11 @@ export async function selfTestFailure(
  * The self-test of a platform that is built in.
  * @throws NS_E_PLATFORM when this machine cannot run the program
  */
-export async function selfTest(executor: Executor, program: InputFile, signal: AbortSignal): Promise<void> {
+export async function selfTest(
+  executor: Executor,
+  signal: AbortSignal,
+  program = builtInProgram(executor.platform)
+): Promise<void> {
   const { platform } = executor
   const failure = await selfTestFailure((task, io) => executor.run(task, io), platform, program, signal).catch(
     (error: unknown) => ({ message: errorMessage(error), stderr: '' })
@@ -51,9 +67,15 @@ export async function selfTest(executor: Executor, program: InputFile, signal: A
   })
 }
 
+function builtInProgram(platform: Platform): InputFile {
+  return platform === 'wasm'
+    ? inMemory('main.wasm', Buffer.from(WASM_MODULE, 'base64'))
+    : inMemory('main.py', Buffer.from(PYTHON_PROGRAM))
+}
+
 function copyTask(platform: Platform, program: InputFile): Task {
   return {
-    id: `self-test-${randomUUID()}`,
+    id: `self-test-${Buffer.from(randomBytes(16)).toString('hex')}`,
     kind: 'app',
     platform,
     entrypoint: program.path,

@@ -15,6 +15,7 @@ import { DiskReserve, noSpace } from '../fs/disk-reserve.ts'
 import { fsyncDirectory, moveByHardLink } from '../fs/replace-file.ts'
 import { removeFile } from '../fs/remove-tree.ts'
 import { ignoreMissing } from '../util/fallible.ts'
+import { checkHash, checkSize, missingBlob } from './blob-checks.ts'
 import type { ShortageOptions } from './database.ts'
 import { BLOB_KEY, SmallBlobs } from './small-blobs.ts'
 import { RootedDir } from '../fs/rooted-dir.ts'
@@ -95,7 +96,7 @@ class DirectoryBlobStore implements DirectoryStore {
   async *open(sha256: string, range: { start?: number; end?: number } = {}): AsyncIterable<Uint8Array> {
     const bytes = BLOB_KEY.test(sha256) ? await this.#small.get(sha256) : undefined
     const size = bytes?.length ?? (await this.size(sha256))
-    if (size === undefined) throw missing(sha256)
+    if (size === undefined) throw missingBlob(sha256)
     const start = Math.max(0, range.start ?? 0)
     const end = Math.min(size, range.end ?? size)
     if (start >= end) return
@@ -106,7 +107,7 @@ class DirectoryBlobStore implements DirectoryStore {
   async content(sha256: string): Promise<FileContent> {
     const bytes = BLOB_KEY.test(sha256) ? await this.#small.get(sha256) : undefined
     if (bytes !== undefined) return bytes
-    if ((await this.size(sha256)) === undefined) throw missing(sha256)
+    if ((await this.size(sha256)) === undefined) throw missingBlob(sha256)
     return { hostPath: this.#large.path(sha256), isStored: true }
   }
 
@@ -206,26 +207,6 @@ class DirectoryBlobStore implements DirectoryStore {
 /** Copies a small view of a large buffer. Thousands are buffered, and each would pin its whole backing buffer. */
 function detachSmallView(part: Uint8Array): Uint8Array {
   return part.buffer.byteLength > 4 * part.length + SMALL_BLOB_BYTES ? Buffer.from(part) : part
-}
-
-function checkSize(size: number, { maxBytes }: PutOptions): void {
-  if (maxBytes === undefined || size <= maxBytes) return
-  throw new NightshiftError('NS_E_TOO_LARGE', `content is larger than the ${maxBytes} bytes allowed here`, {
-    remedy: 'make it smaller or raise the limit'
-  })
-}
-
-function checkHash(sha256: string, { expect }: PutOptions): void {
-  if (expect === undefined || sha256 === expect) return
-  throw new NightshiftError('NS_E_BLOB_CORRUPT', `content has SHA-256 ${sha256}, but ${expect} was expected`, {
-    remedy: 'fetch it again, from another peer if it happens twice'
-  })
-}
-
-function missing(sha256: string): NightshiftError {
-  return new NightshiftError('NS_E_BLOB_MISSING', `no content with SHA-256 ${sha256.slice(0, 64)} is stored here`, {
-    remedy: 'fetch it from a peer that has it, or upload it again'
-  })
 }
 
 const READ_BYTES = 256 * 1024

@@ -6,6 +6,7 @@ import { MIN_APP_MEMORY_MIB } from '../model/task.ts'
 import { GIB, MIB, roundedMib } from '../model/units.ts'
 import type { Announce } from '../protocol/control.ts'
 import type { AnnouncedRequirements } from './attempts.ts'
+import { browserObstacle } from './browser-limits.ts'
 import { coordinatorPolicy } from './coordinator-policy.ts'
 import { appDenied, imageDenied, runShareOf, whyNoNewWork } from './owner/restrictions.ts'
 import type { WorkerState } from './state.ts'
@@ -29,6 +30,7 @@ export function whyIneligible(state: WorkerState, peer: string, announce: Announ
       ...(needs.network === 'internet' ? { egress: state.offered.egress } : {})
     })[0] ??
     toolObstacle(state, needs) ??
+    browserObstacle(state, peer, announce.jobId, now) ??
     (needs.image === '' ? undefined : imageObstacle(state, peer, needs, now))
   )
 }

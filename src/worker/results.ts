@@ -26,6 +26,7 @@ import {
   localKey,
   type StartedAttempt
 } from './attempts.ts'
+import { noteBrowserLimit } from './browser-limits.ts'
 import { addLoss, addWaste, countEarnings, countLoss, setOwedInSum, setPaid } from './billing/credit.ts'
 import { expectDraw, recordConduct, noteFault, noteRecall } from './verification/coordinator-fairness.ts'
 import { returnWaitingLeases, fileListFits } from './leases.ts'
@@ -71,6 +72,7 @@ function handleResult(
   content: readonly string[]
 ): void {
   const { attempts } = turn.state
+  noteBrowserLimit(turn, attempt, result)
   const interruption = attempt.checkpoint === undefined ? undefined : whyInterrupted(turn, result)
   if (interruption !== undefined) {
     turn.forget(content)

@@ -115,6 +115,8 @@ export interface WorkerState {
   machine: Machine
   /** failed images by coordinator, and when bidding on them resumes */
   readonly failedImages: BoundedMap<string, { readonly until: number; readonly reason: Reason }>
+  /** by coordinator and job, see `browser-limits.ts` */
+  readonly browserLimits: BoundedMap<string, { readonly count: number; readonly at: number; readonly reason: Reason }>
   offerSeq: number
   /** time of the last tick, and start of the current period without a long outage, milliseconds */
   tickedAt?: number
@@ -237,6 +239,7 @@ export function initialWorkerState(signer: Signer, config: WorkerConfig, offered
     offered,
     machine: { hardware, cores, memoryMiB, numericClass, bandwidth: 0, speed: 0 },
     failedImages: new BoundedMap(MAX_FAILED_IMAGES),
+    browserLimits: new BoundedMap(MAX_AUCTIONS),
     offerSeq: 0
   }
 }

@@ -379,6 +379,7 @@ export class TaskRunner {
         ...(outcome.code === 'TIMEOUT' && limits.wallMs < spec.limits.wallMs
           ? { message: `${outcome.message}, which is all that was paid for: raise --budget or --max-price` }
           : {}),
+        ...(outcome.code === 'BROWSER_LIMIT' ? { givenBack: reason(outcome.code, outcome.message) } : {}),
         // it may succeed on a machine with more disk space
         ...(outcome.code === 'OUTPUT_EXCEEDED' && limits.outputBytes < spec.limits.outputBytes
           ? { givenBack: reason('DISK_TOO_SMALL', `its disk has room for ${limits.outputBytes} bytes of results`) }

@@ -92,7 +92,11 @@ async function currentUser(client: ApiClient): Promise<string> {
 
 /** `nightshift login`: stores the address and key of a remote coordinator for later commands. */
 async function login(target: string, command: LoginCommand): Promise<void> {
-  const endpoint = await endpointFor(target, command)
+  await saveLogin(await endpointFor(target, command), command, target.includes(INVITATION_PREFIX))
+}
+
+/** @param isLender the user spends a worker's earnings */
+export async function saveLogin(endpoint: Endpoint, command: CommandOptions, isLender: boolean): Promise<void> {
   const client = new ApiClient(endpoint)
   const user = await currentUser(client)
   const dir = configDirectory()
@@ -104,7 +108,7 @@ async function login(target: string, command: LoginCommand): Promise<void> {
     `logged in to ${client.label} as ${user}`,
     '  commands go there while no coordinator runs on this machine; "nightshift logout" ends that',
     (await hasLocalCoordinator()) && '  one runs here now: "nightshift down" stops it',
-    target.includes(INVITATION_PREFIX) && '  jobs are paid from your earnings: "nightshift wallet balance" shows them'
+    isLender && '  jobs are paid from your earnings: "nightshift wallet balance" shows them'
   )
 }
 

@@ -9,6 +9,7 @@ import { shortPeer } from '../../model/labels.ts'
 import { readWallet } from '../../node/wallet-file.ts'
 import { dataDirectory } from '../../util/paths.ts'
 import type { CoordinatorAccount } from '../../worker/reports.ts'
+import { saveLogin } from '../access/login.ts'
 import { queryOf } from '../connection.ts'
 import { defineCoupons } from './coupon.ts'
 import { addCommand, parseNonNegativeInt, type Run, integerInRange, withCoordinator } from '../options.ts'
@@ -46,6 +47,11 @@ export function define(wallet: Command, run: Run): void {
     .option('--data <dir>', 'data directory of the worker; default: that of your user')
     .option('--days <n>', 'number of days', integerInRange(1, 400), 30)
     .action(run(earnings))
+  addCommand(
+    wallet,
+    'import <file> [invitation]',
+    'log in with the key that a browser exported, to spend its earnings'
+  ).action(run(importKey))
   defineCoupons(wallet, run)
   withCoordinator(addCommand(wallet, 'transactions', 'list transfers, newest first'))
     .option('--account <id>', 'filter by account')
@@ -157,6 +163,12 @@ async function link(peer: string, user: string | undefined, command: CommandOpti
       ? `what ${shortPeer(worker)} earns can no longer be spent here`
       : `${user} may spend here what ${shortPeer(worker)} earns; ${amount(done.available)} are there now`
   )
+}
+
+/** The key itself is not stored: the browser can go on earning with it. */
+async function importKey(file: string, invitation: string | undefined, command: CommandOptions): Promise<void> {
+  const { logInWithKeyFile } = await import('../../sdk/login.ts')
+  await saveLogin(await logInWithKeyFile(file, invitation), command, true)
 }
 
 async function transactions(

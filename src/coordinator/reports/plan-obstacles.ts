@@ -100,6 +100,7 @@ const REMEDIES: Partial<Record<ReasonCode, string>> = {
     'put machines of yours to work with "nightshift up" and "nightshift join CODE", ' +
     'or use a container image, which workers with --containers-of-others take',
   RUNTIME_MISSING: "start a worker whose engine has the runtime, or take it out of the app's manifest",
+  BROWSER_LIMIT: 'connect a native worker: the app needs more stack, memory or instructions than these browsers have',
   IMAGE_REFUSED: "use an image that the workers' owners allow, or change the setting images.allow of a worker of yours",
   NUMERIC_CLASS_DIFFERS:
     'start more workers of the machine type that began the job, ' +

@@ -106,7 +106,7 @@ class MachineExecutor implements Executor {
   }
 
   async selfTest(signal: AbortSignal): Promise<void> {
-    await selfTest(this, inMemory('copy.sh', Buffer.from(SELF_TEST_PROGRAM)), signal)
+    await selfTest(this, signal, inMemory('copy.sh', Buffer.from(SELF_TEST_PROGRAM)))
   }
 
   async run(task: Task, io: TaskIo): Promise<TaskOutcome> {

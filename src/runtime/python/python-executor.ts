@@ -7,7 +7,7 @@ import { detectIsolation, type RunnerIsolation } from '../sandbox/isolation.ts'
 import { taskMessage } from '../sandbox/runner-frames.ts'
 import type { RunnerProcess } from '../sandbox/runner-process.ts'
 import { TaskSession } from '../sandbox/task-session.ts'
-import { inMemory, selfTest } from '../self-test.ts'
+import { selfTest } from '../self-test.ts'
 import { RunningTasks } from '../running-tasks.ts'
 import { inputBytes } from '../task-layout.ts'
 import { type InterpreterPool, openInterpreterPool, type PythonExecutorOptions } from './interpreter-pool.ts'
@@ -25,11 +25,6 @@ export async function createPythonWasmExecutor(options: PythonExecutorOptions): 
   return new PythonExecutor(options, options.isolation ?? (await detectIsolation()))
 }
 
-/** Copies its input; see test/runtime/python-contract.slow.test.ts for what a task may expect. */
-const SELF_TEST_PROGRAM =
-  'import os\nopen(os.environ["TASK_RESULTS_DIR"] + "/copy", ' +
-  '"wb").write(open(os.environ["TASK_DIR"] + "/data.bin", "rb").read())\n'
-
 class PythonExecutor implements Executor {
   readonly platform = 'python-wasm'
   readonly isolation: RunnerIsolation
@@ -45,7 +40,7 @@ class PythonExecutor implements Executor {
   }
 
   async selfTest(signal: AbortSignal): Promise<void> {
-    await selfTest(this, inMemory('main.py', Buffer.from(SELF_TEST_PROGRAM)), signal)
+    await selfTest(this, signal)
   }
 
   async run(task: Task, io: TaskIo): Promise<TaskOutcome> {

@@ -6,20 +6,26 @@ import type { FrameOutput, FrameStart } from './messages.ts'
 /** A reference that survives `lockDown`. */
 const { performance } = globalThis
 const input = new ByteQueue()
-let start: FrameStart | undefined
+let port: MessagePort | undefined
+let files: FrameStart['files'] = {}
 
+/** The frame hands over a port, and the start arrives on that. */
 export function runMain(main: (args: readonly string[]) => void | Promise<void>): void {
-  const run = async ({ data }: MessageEvent<FrameStart>): Promise<void> => {
-    start = data
-    for (const part of data.input.splice(0)) input.append(part)
-    await main(data.args)
+  const run = async (start: FrameStart): Promise<void> => {
+    files = start.files
+    for (const part of start.input.splice(0)) input.append(part)
+    await main(start.args)
   }
-  const onStart = (event: MessageEvent<FrameStart>): void =>
-    void run(event).then(
+  const onStart = ({ data }: MessageEvent<FrameStart>): void =>
+    void run(data).then(
       () => post({ exit: '' }),
       (error: unknown) => post({ exit: errorMessage(error) })
     )
-  addEventListener('message', onStart, { once: true })
+  const onPort = ({ ports }: MessageEvent): void => {
+    ;[port] = ports
+    if (port !== undefined) port.onmessage = onStart
+  }
+  addEventListener('message', onPort, { once: true })
 }
 
 export function exit(): never {
@@ -28,7 +34,7 @@ export function exit(): never {
 
 /** One of the files that came with the start. */
 export function startFile(name: string): Blob {
-  const file = start?.files[name]
+  const file = files[name]
   if (file === undefined) throw new Error(`the runner was started without ${name}`)
   return file
 }
@@ -56,5 +62,5 @@ export function peakBytes(): number {
 }
 
 function post(output: FrameOutput): void {
-  start?.port.postMessage(output)
+  port?.postMessage(output)
 }

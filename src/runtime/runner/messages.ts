@@ -78,8 +78,6 @@ export interface FrameStart {
   readonly input: Uint8Array[]
   /** what it would read from disk, by name */
   readonly files: Readonly<Record<string, Blob>>
-  /** for its `FrameOutput` */
-  readonly port: MessagePort
 }
 
 /** What it would write to stdout, or its end, with the error if it crashed. */

@@ -27,7 +27,7 @@ export class FrameDecoder {
   #head: FrameHead | undefined
 
   /** @throws FrameError */
-  push(chunk: Buffer, onFrame: (kind: number, payload: Buffer) => void): void {
+  push(chunk: Uint8Array, onFrame: (kind: number, payload: Buffer) => void): void {
     this.#queue.append(chunk)
     while (this.#queue.length >= (this.#head?.length ?? FRAME_HEADER)) {
       const head = this.#head
@@ -156,6 +156,13 @@ export function taskMessage(task: Task, withBundle = true): TaskMessage {
       ...checkpoint
     ]
   }
+}
+
+/** A header as JSON behind its length. */
+export function encodeHeader(header: TaskHeader): Buffer {
+  const bytes = Buffer.from(`\0\0\0\0${JSON.stringify(header)}`)
+  bytes.writeUInt32LE(bytes.byteLength - 4)
+  return bytes
 }
 
 function placed(dir: string, file: InputFile): PlacedFile {

@@ -9,7 +9,7 @@ import { FRAME } from '../runner/messages.ts'
 import { killSandbox, withDescriptors } from './bubblewrap.ts'
 import { type SandboxCommand, sendFilter } from './isolation.ts'
 import { guardMemory, MEMORY_LINES } from './memory-guard.ts'
-import { FrameDecoder, type TaskMessage } from './runner-frames.ts'
+import { encodeHeader, FrameDecoder, type TaskMessage } from './runner-frames.ts'
 
 const STDERR_TAIL_CHARS = 8 * 1024
 /** Only a compromised runner, flooding the node, writes more. */
@@ -26,11 +26,17 @@ export interface RunnerExit {
   readonly stderr: string
 }
 
-interface RunnerEvents {
+export interface RunnerEvents {
   onFrame: (kind: number, payload: Buffer) => void
   /** called when the process is gone and `onFrame` has had all its frames */
   onExit: (exit: RunnerExit) => void
 }
+
+/** What a `TaskSession` needs of its runner, which in a browser is a frame. */
+export type Runner = Pick<
+  RunnerProcess,
+  'send' | 'kill' | 'pause' | 'resume' | 'freeze' | 'thaw' | 'limitMemory' | 'residentBytes' | 'cpuMs' | 'newCpuMs'
+>
 
 /** A sandboxed child process and its pipes. */
 export class RunnerProcess {
@@ -113,8 +119,7 @@ export class RunnerProcess {
    * Must not await anything after the last byte: the app starts then, but its timer only when this resolves.
    */
   send({ header, contents }: TaskMessage): Promise<void> | undefined {
-    const head = Buffer.from(`\0\0\0\0${JSON.stringify(header)}`)
-    head.writeUInt32LE(head.byteLength - 4)
+    const head = encodeHeader(header)
     if (this.#sending === undefined && contents.every(({ content }) => content instanceof Uint8Array)) {
       if (this.#stdin.writableCorked === 0) {
         this.#stdin.cork()

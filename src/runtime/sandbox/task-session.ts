@@ -20,7 +20,7 @@ import { RunClock } from '../run-clock.ts'
 import { type DoneReport, FRAME, FRAME_MAX, INLINE_FILE } from '../runner/messages.ts'
 import { ResultStream } from './result-stream.ts'
 import { FrameError, parseDone, parseFile, type TaskMessage } from './runner-frames.ts'
-import type { RunnerExit, RunnerProcess } from './runner-process.ts'
+import type { Runner, RunnerExit } from './runner-process.ts'
 import { withNetworkHint } from '../network-hint.ts'
 import { ByteQueue } from '../../util/byte-queue.ts'
 
@@ -34,7 +34,7 @@ const WATCH_MS = 100
 export class TaskSession {
   readonly task: Task
   readonly #io: TaskIo
-  readonly #runner: RunnerProcess
+  readonly #runner: Runner
   readonly #maxBytes: number
   readonly #logs: LogCapture
   readonly #results: ResultStream
@@ -59,7 +59,7 @@ export class TaskSession {
   #ended = false
 
   /** @param overheadBytes resident memory of the runner that is not the task's */
-  constructor(task: Task, io: TaskIo, runner: RunnerProcess, overheadBytes: number) {
+  constructor(task: Task, io: TaskIo, runner: Runner, overheadBytes: number) {
     this.task = task
     this.#io = io
     this.#runner = runner

@@ -9,7 +9,7 @@ import {
   type SandboxCommand,
   type SandboxedOptions
 } from '../sandbox/isolation.ts'
-import { inMemory, selfTest } from '../self-test.ts'
+import { selfTest } from '../self-test.ts'
 import { inputBytes } from '../task-layout.ts'
 import { type QueuedTask, WasmProcess } from './wasm-process.ts'
 
@@ -43,10 +43,6 @@ export async function createWasmExecutor(options: SandboxedOptions): Promise<Exe
   })
 }
 
-/** Copies its input; the source is test/runtime/fixtures/copy.wat. */
-const SELF_TEST_MODULE =
-  'AGFzbQEAAAABHQRgCX9/f39/fn5/fwF/YAR/f39/AX9gAX8AYAAAAooBBBZ3YXNpX3NuYXBzaG90X3ByZXZpZXcxCXBhdGhfb3BlbgAAFndhc2lfc25hcHNob3RfcHJldmlldzEHZmRfcmVhZAABFndhc2lfc25hcHNob3RfcHJldmlldzEIZmRfd3JpdGUAARZ3YXNpX3NuYXBzaG90X3ByZXZpZXcxCXByb2NfZXhpdAACAwIBAwUDAQACBxMCBm1lbW9yeQIABl9zdGFydAAECowBAYkBAEEFQQBBAEEIQQBCAkIAQQBBEBAABEBBChADC0EGQQBBCEEEQQFCwABCAEEAQRQQAARAQQsQAwtBIEGACDYCAANAQSRBgIAENgIAQRAoAgBBIEEBQRgQAQRAQQwQAwtBGCgCAARAQSRBGCgCADYCAEEUKAIAQSBBAUEcEAIEQEENEAMLDAELCwsLEgEAQQALDGRhdGEuYmluY29weQ=='
-
 class WasmExecutor implements Executor {
   readonly platform = 'wasm'
   readonly isolation: RunnerIsolation
@@ -71,7 +67,7 @@ class WasmExecutor implements Executor {
   }
 
   async selfTest(signal: AbortSignal): Promise<void> {
-    await selfTest(this, inMemory('main.wasm', Buffer.from(SELF_TEST_MODULE, 'base64')), signal)
+    await selfTest(this, signal)
   }
 
   run(task: Task, io: TaskIo): Promise<TaskOutcome> {

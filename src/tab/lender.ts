@@ -1,0 +1,142 @@
+// Entry point of /tab/lender.js, which runs in the page.
+import {
+  type KeyFile,
+  type LendingOptions,
+  savedTotals,
+  type TabLending,
+  type TabStatus,
+  TOTALS_KEY
+} from '../model/tab.ts'
+import { type Database, openDatabase } from './database.ts'
+import { elect } from './election.ts'
+import { failureOf, TabError } from './messages.ts'
+import { PageWorker } from './page-worker.ts'
+
+export function startLending(options: LendingOptions): TabLending {
+  const lending = new Lending(options)
+  return { setSlots: slots => lending.setSlots(slots), stop: async () => await lending.stop() }
+}
+
+export async function exportKey(invitation: string): Promise<string | undefined> {
+  const database = await openDatabase()
+  const seed = await database.get('meta', 'key').finally(() => database.close())
+  return seed === undefined ? undefined : `${JSON.stringify({ seed, invitation } satisfies KeyFile)}\n`
+}
+
+/** Runs a worker whenever this tab is the elected one, until it is stopped or fails. */
+class Lending {
+  readonly #options: LendingOptions
+  readonly #stopping = new AbortController()
+  readonly #done: Promise<void>
+  #status: TabStatus = { state: 'loading', progress: 0, tasks: [], totals: savedTotals(readTotals()), warnings: [] }
+  #slots: number
+  #worker: PageWorker | undefined
+  /** set while the page is frozen or in the back/forward cache */
+  #asleep: PromiseWithResolvers<void> | undefined
+
+  constructor(options: LendingOptions) {
+    this.#options = options
+    this.#slots = options.slots
+    this.#watchPage()
+    this.#done = this.#run().then(
+      () => this.#report({ state: 'stopped', tasks: [] }),
+      (error: unknown) => this.#report({ state: 'failed', tasks: [], failure: failureOf(error) })
+    )
+  }
+
+  setSlots(slots: number): void {
+    this.#slots = slots
+    this.#worker?.setSlots(slots)
+  }
+
+  async stop(): Promise<void> {
+    this.#stopping.abort()
+    this.#worker?.stop()
+    await this.#done
+  }
+
+  async #run(): Promise<void> {
+    requireFeatures()
+    const database = await openDatabase()
+    try {
+      while (!this.#stopping.signal.aborted) await this.#serveTerm(database)
+    } catch (error) {
+      if (!this.#stopping.signal.aborted) throw error
+    } finally {
+      this.#stopping.abort()
+      database.close()
+    }
+  }
+
+  async #serveTerm(database: Database): Promise<void> {
+    const { signal } = this.#stopping
+    const { onStatus: _, ...settings } = this.#options
+    await this.#asleep?.promise
+    const term = await elect(database, () => this.#reportWait(), signal)
+    try {
+      if (signal.aborted) return
+      this.#report({ state: 'loading', progress: 0, tasks: [] })
+      const worker = new PageWorker({ ...settings, slots: this.#slots, token: term.token }, it => this.#report(it))
+      this.#worker = worker
+      term.lost.addEventListener('abort', () => worker.terminate())
+      const { failure } = await worker.ended
+      if (failure !== undefined) throw new TabError(failure.code, failure.message)
+    } finally {
+      this.#worker = undefined
+      await term.resign()
+    }
+  }
+
+  /** A frozen Worker would keep its connection open, and the coordinator would take a minute to miss it. */
+  #watchPage(): void {
+    const sleep = (): void => {
+      this.#asleep ??= Promise.withResolvers()
+      this.#worker?.terminate()
+    }
+    const wake = (): void => {
+      this.#asleep?.resolve()
+      this.#asleep = undefined
+    }
+    const { signal } = this.#stopping
+    addEventListener('pagehide', sleep, { signal })
+    addEventListener('pageshow', wake, { signal })
+    document.addEventListener('freeze', sleep, { signal })
+    document.addEventListener('resume', wake, { signal })
+    signal.addEventListener('abort', wake)
+  }
+
+  #reportWait(): void {
+    this.#report({ state: 'elsewhere', tasks: [], warnings: [], totals: savedTotals(readTotals()) })
+  }
+
+  #report(change: Partial<TabStatus>): void {
+    const { progress: _, ...before } = this.#status
+    this.#status = { ...before, ...change }
+    if (change.totals !== undefined && change.state !== 'elsewhere') saveTotals(JSON.stringify(change.totals))
+    this.#options.onStatus(this.#status)
+  }
+}
+
+/** The newest of the features that the worker needs. Browsers have had them since 2024. */
+function requireFeatures(): void {
+  const hasAll = 'WebAssembly' in globalThis && 'withResolvers' in Promise && 'any' in AbortSignal
+  if (!hasAll) throw new TabError('BROWSER_UNSUPPORTED', 'This browser is too old, or WebAssembly is off. Update it.')
+}
+
+// The totals in localStorage are only a copy, so its failures are ignored.
+
+function readTotals(): string | null {
+  try {
+    return localStorage.getItem(TOTALS_KEY)
+  } catch {
+    return null
+  }
+}
+
+function saveTotals(text: string): void {
+  try {
+    localStorage.setItem(TOTALS_KEY, text)
+  } catch {
+    // see above
+  }
+}

@@ -1,0 +1,73 @@
+import { errorMessage } from '../model/errors.ts'
+import type { TabNotice } from '../model/tab.ts'
+import { FRAME } from '../runtime/runner/messages.ts'
+import type { FileCache } from './files.ts'
+import { FrameExecutor, START_TIMEOUT_MS } from './frame-executor.ts'
+import { FrameRunner, type PostToPage, type RunnerProgram } from './frame-runner.ts'
+import { TabError } from './messages.ts'
+
+const SNAPSHOT = 'python.snapshot'
+
+export interface Platforms {
+  readonly executors: ReadonlyMap<string, FrameExecutor>
+  readonly warnings: readonly TabNotice[]
+}
+
+/** Loads the runners and tests them. A browser in which Python fails still runs `wasm` apps. */
+export async function openPlatforms(
+  cache: FileCache,
+  post: PostToPage,
+  slots: number,
+  signal: AbortSignal
+): Promise<Platforms> {
+  const [wasmCode, code, interpreter, library] = await Promise.all([
+    cache.download('wasm-runner.js'),
+    cache.download('python-runner.js'),
+    cache.download('pyodide/pyodide.asm.wasm'),
+    cache.download('pyodide/python_stdlib.zip')
+  ])
+  const wasm = new FrameExecutor('wasm', { code: wasmCode, args: [], files: {} }, post, slots)
+  await wasm.selfTest(signal).catch((error: unknown) => {
+    throw new TabError('BROWSER_UNSUPPORTED', `This browser cannot run tasks; try another. ${errorMessage(error)}`)
+  })
+  const executors = new Map([['wasm', wasm]])
+  const files = { 'pyodide.asm.wasm': interpreter, 'python_stdlib.zip': library }
+  const pythonWith = (snapshot: Blob): FrameExecutor => {
+    const program = { code, args: ['serve', SNAPSHOT], files: { ...files, [SNAPSHOT]: snapshot } }
+    return new FrameExecutor('python-wasm', program, post, slots)
+  }
+  try {
+    // only a snapshot that has passed the self-test is kept, so later visits need neither
+    const snapshot = await cache.derived(SNAPSHOT, async () => {
+      const taken = await takeSnapshot({ code, args: ['snapshot'], files }, post)
+      await pythonWith(taken).selfTest(signal)
+      return taken
+    })
+    return { executors: executors.set('python-wasm', pythonWith(snapshot)), warnings: [] }
+  } catch (error) {
+    const message = `Python apps do not run in this browser: ${errorMessage(error)}`
+    return { executors, warnings: [{ code: 'PLATFORM_MISSING', message }] }
+  }
+}
+
+/** Reads the memory of a prepared interpreter, from which tasks start ten times faster. */
+async function takeSnapshot(program: RunnerProgram, post: PostToPage): Promise<Blob> {
+  const pieces: Uint8Array<ArrayBuffer>[] = []
+  const taken = Promise.withResolvers<Blob>()
+  const runner = new FrameRunner(program, post, {
+    onFrame: (kind, payload) => {
+      if (kind !== FRAME.snapshot) runner.kill()
+      else if (payload.length === 0) taken.resolve(new Blob(pieces))
+      else pieces.push(payload as Uint8Array<ArrayBuffer>)
+    },
+    onExit: ({ stderr }) => taken.reject(new Error(stderr === '' ? 'the interpreter did not start' : stderr))
+  })
+  const timer = setTimeout(() => runner.kill(), START_TIMEOUT_MS)
+  try {
+    await runner.send()
+    return await taken.promise
+  } finally {
+    clearTimeout(timer)
+    runner.kill()
+  }
+}
