@@ -2,12 +2,14 @@ import { mkdir, mkdtemp, readdir, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import buildWhenChanged from '../support/build.ts'
-import { builtRelease, exec, ROOT } from '../upgrade/releases.ts'
+import { builtRelease, exec, RELEASES, ROOT } from '../upgrade/releases.ts'
 import type { Comparison } from '../../src/model/comparison.ts'
 import { UserMachines } from '../support/user-machines.ts'
 import { VolunteerPool } from '../support/volunteers.ts'
 
 const SEEDS = '--partitioner lines --param partitioner.count=1 --input seeds.txt'
+const LAST_RELEASE = RELEASES.at(-1)?.commit ?? ''
+const COMPARATOR = 'dist/engines/programs/compare.js'
 const NUMPY = ['/usr/bin/python3', join(ROOT, 'test/bench/compare.py')]
 
 /** `npm run bench volunteers [pool|release|compare] [CHUNKS]` */
@@ -23,12 +25,11 @@ export async function benchVolunteers([part, chunks = '400']: readonly string[])
     })
   }
   if (part === undefined || part === 'release')
-    await withPool(await builtRelease('c6b7012e'), chunks, async pool => {
-      // 0.4 has no comparator, and a timestamp would move the whole job to the coordinator
-      await pool.machines.output(`jq 'del(.determinism, .compare)' given/ensemble/manifest.json >ensemble/manifest.json
-        sed -i '/\\.log/d; s/gzip.open/open/' ensemble/app/main.py`)
-      await report('release 0.4, without gzip and log', pool)
-    })
+    await withPool(
+      await builtRelease(LAST_RELEASE),
+      chunks,
+      async pool => await report('last release, first job', pool)
+    )
   if (part === undefined || part === 'compare')
     for (const name of ['array.npy', 'table.csv'])
       for (const megabytes of [25, 100]) await timeComparison(name, megabytes)
@@ -82,12 +83,15 @@ async function timeComparison(name: string, megabytes: number): Promise<void> {
     const env = { ...process.env, ...dirs, PYTHONPATH, COMPARE_SETTINGS: '{"rules":{}}' }
     const files = [join(dir, 'a', name), join(dir, 'b', name)]
     await exec('env', [...NUMPY, 'write', ...files, String(megabytes)], { env })
-    const ours = await measure([process.execPath, join(ROOT, 'dist/engines/programs/compare.js')], env)
+    const released = await measure([process.execPath, join(await builtRelease(LAST_RELEASE), COMPARATOR)], env)
+    const ours = await measure([process.execPath, join(ROOT, COMPARATOR)], env)
     const answer = await readFile(join(dirs.OUTPUT_DIR, ...(await readdir(dirs.OUTPUT_DIR))), 'utf8')
     if ((JSON.parse(answer) as Comparison).largest.length > 0) throw new Error(`noise was rejected: ${answer}`)
     const numpy = await measure([...NUMPY, 'compare', ...files], env)
     const ratio = (ours.seconds / numpy.seconds).toFixed(2)
-    console.log(`${name} of ${megabytes} MB: ${ours.text}; numpy ${numpy.text}; ratio ${ratio} (goal 3)`)
+    console.log(
+      `${name} of ${megabytes} MB: ${ours.text}; last release ${released.text}; numpy ${numpy.text}; ratio ${ratio} (goal 3)`
+    )
   } finally {
     await rm(dir, { recursive: true })
   }

@@ -173,33 +173,34 @@ function walk(layout: ArrayLayout, elementBytes: number, data: Both<Region>, sin
           if (a.compare(b, at, at + bytes, at, at + bytes) !== 0) throw mismatchAt(locate(element))
         continue
       }
-      for (const run of isTable ? tableRuns(layout, first, count) : [{ column, start: 0, step: 1, length: count }]) {
-        const [from, stride] = [fieldStart + run.start * elementBytes, run.step * elementBytes]
-        const [as, bs] = [valuesA.subarray(0, run.length), valuesB.subarray(0, run.length)]
-        gather(as, read, viewA, from, stride)
-        gather(bs, read, viewB, from, stride)
-        sink.addAll(run.column, as, bs, i => locate(run.start + i * run.step))
+      decode(valuesA, type, viewA, fieldStart, elementBytes)
+      decode(valuesB, type, viewB, fieldStart, elementBytes)
+      for (const run of isTable ? tableRuns(layout, first, count) : [{ column, start: 0, end: count, step: 1 }]) {
+        const [as, bs] = [valuesA.subarray(run.start, run.end), valuesB.subarray(run.start, run.end)]
+        sink.addAll(run.column, as, bs, i => locate(run.start + i), run.step)
       }
     }
   }
 }
 
-function gather(
+/** Converts one field of all elements of a block. */
+function decode(
   values: Float64Array,
-  read: NonNullable<ElementType['read']>,
+  { read, typed, bytes }: ElementType,
   view: DataView,
   from: number,
   stride: number
 ): void {
-  for (let i = 0; i < values.length; i++) values[i] = read(view, from + i * stride)
+  if (typed !== undefined && stride === bytes) values.set(new typed(view.buffer as ArrayBuffer))
+  else if (read !== undefined) for (let i = 0; i < values.length; i++) values[i] = read(view, from + i * stride)
 }
 
 /** The elements of one column within a block. */
 interface Run {
   readonly column: number
   readonly start: number
+  readonly end: number
   readonly step: number
-  readonly length: number
 }
 
 /** @param first the index of the block's first element */
@@ -210,12 +211,12 @@ function* tableRuns(
 ): Generator<Run> {
   if (!isColumnMajor) {
     for (let start = 0; start < Math.min(columns, count); start++)
-      yield { column: (first + start) % columns, start, step: columns, length: Math.ceil((count - start) / columns) }
+      yield { column: (first + start) % columns, start, end: count, step: columns }
     return
   }
   for (let start = 0; start < count;) {
     const length = Math.min(rows - ((first + start) % rows), count - start)
-    yield { column: Math.floor((first + start) / rows), start, step: 1, length }
+    yield { column: Math.floor((first + start) / rows), start, end: start + length, step: 1 }
     start += length
   }
 }

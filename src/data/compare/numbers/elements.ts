@@ -1,3 +1,4 @@
+import { endianness } from 'node:os'
 import { EPSILON } from './survey.ts'
 
 /** How the elements of a binary array are read. */
@@ -5,6 +6,8 @@ export interface ElementType {
   readonly bytes: number
   /** set for floating-point types; all others must be identical */
   readonly read?: (view: DataView, at: number) => number
+  /** set where a typed array can convert a whole block, which is several times as fast */
+  readonly typed?: typeof Float32Array | typeof Float64Array | undefined
   readonly epsilon: number
   readonly show: (bytes: Buffer) => string
 }
@@ -51,5 +54,7 @@ export function elementType(kind: string, bytes: number, isLittleEndian = true):
     return String(kind === 'i' ? BigInt.asIntN(8 * bytes, unsigned) : unsigned)
   }
   const ofTwoBytes = kind === 'bf' ? EPSILON.bfloat : EPSILON.half
-  return { bytes, read, show, epsilon: bytes === 8 ? EPSILON.double : bytes === 4 ? EPSILON.single : ofTwoBytes }
+  const isNative = kind === 'f' && isLittleEndian === (endianness() === 'LE')
+  const typed = isNative ? { 4: Float32Array, 8: Float64Array }[bytes] : undefined
+  return { bytes, read, typed, show, epsilon: bytes === 8 ? EPSILON.double : bytes === 4 ? EPSILON.single : ofTwoBytes }
 }

@@ -1,3 +1,4 @@
+import { endianness } from 'node:os'
 import { Mismatch } from '../pair.ts'
 import { Sample } from './sample.ts'
 
@@ -20,7 +21,8 @@ export type Locate = () => { readonly place: string; readonly expected: string; 
 export type LocateIn = (index: number) => ReturnType<Locate>
 
 export interface NumberSink {
-  addAll: (column: number, a: Float64Array, b: Float64Array, locate: LocateIn) => void
+  /** Takes the first pair, and then every `step`th. */
+  addAll: (column: number, a: Float64Array, b: Float64Array, locate: LocateIn, step: number) => void
   add: (column: number, a: number, b: number, locate: Locate, precision?: Precision) => void
 }
 
@@ -39,6 +41,19 @@ const BUCKET_SHIFT = 18
 const BUCKETS = 1 << (31 - BUCKET_SHIFT)
 const bits = new DataView(new ArrayBuffer(8))
 
+const doubles = new Float64Array(2)
+const words = new Int32Array(doubles.buffer)
+const HIGH_WORD = endianness() === 'LE' ? 1 : 0
+
+/** The bucket of the smaller magnitude. `Math.min` branches, and in noise the CPU mispredicts every other pair. */
+function lowerBucket(a: number, b: number): number {
+  doubles[0] = a
+  doubles[1] = b
+  const ofB = (words[2 + HIGH_WORD] as number) & 0x7fffffff
+  const excess = (((words[HIGH_WORD] as number) & 0x7fffffff) - ofB) | 0
+  return (ofB + (excess & (excess >> 31))) >> BUCKET_SHIFT
+}
+
 /** Decimal fractions are inexact, so one unit of the last digit can come out slightly larger. */
 const UNIT_MARGIN = 1.001
 const MAX_DECIMALS = 64
@@ -46,7 +61,7 @@ const UNITS = Float64Array.from({ length: MAX_DECIMALS }, (_, i) => UNIT_MARGIN 
 
 /** One unit of the last digit. */
 export function unitAt(decimals: number): number {
-  return UNITS[decimals] ?? UNIT_MARGIN * 10 ** -decimals
+  return decimals >= 0 && decimals < MAX_DECIMALS ? (UNITS[decimals] as number) : UNIT_MARGIN * 10 ** -decimals
 }
 
 /**
@@ -113,10 +128,10 @@ export class SurveyedColumn {
   }
 
   /** Takes arrays, since a call for each pair would allocate its numbers. */
-  addAll(as: Float64Array, bs: Float64Array, locate: LocateIn, precision?: Precision): void {
+  addAll(as: Float64Array, bs: Float64Array, locate: LocateIn, step: number, precision?: Precision): void {
     const { histogram, identical, differing } = this
     const sizes = this.#maxDifferences
-    for (let i = 0; i < as.length; i++) {
+    for (let i = 0; i < as.length; i += step) {
       const a = as[i] as number
       const b = bs[i] as number
       const difference = Math.abs(a - b)
@@ -128,15 +143,15 @@ export class SurveyedColumn {
       else if (this.#mayBeWidened) this.#mayBeWidened = this.fitsSingle = Math.fround(a) === a && Math.fround(b) === b
       // the zeros of a sparse array say nothing about its magnitude
       if (a === 0 && b === 0) continue
-      const magnitude = Math.min(Math.abs(a), Math.abs(b))
-      bits.setFloat64(0, magnitude, true)
-      const bucket = bits.getUint32(4, true) >>> BUCKET_SHIFT
+      const bucket = lowerBucket(a, b)
       histogram[bucket] = (histogram[bucket] as number) + 1
       if (this.isWhole) this.#addWhole(a, b, precision)
       const sample = a === b ? identical : differing
       sample.add(a, b)
       const slot = 2 * (bucket >>> 2)
-      if (difference > (sizes[slot] as number) || difference > (sizes[slot + 1] as number) * (magnitude || Infinity))
+      const relative = sizes[slot + 1] as number
+      const isRelativelyLarger = difference > relative * Math.abs(a) || difference > relative * Math.abs(b)
+      if (difference > (sizes[slot] as number) || (isRelativelyLarger && a !== 0 && b !== 0))
         this.#keepExtreme(slot, { a, b, location: locate(i), precision: precision && { ...precision } })
     }
   }
@@ -198,13 +213,15 @@ function isWhole(value: number): boolean {
 /** The lower edge of the bucket with the median magnitude. */
 export function medianOf(columns: readonly SurveyedColumn[]): number {
   let left = columns.reduce((sum, { count }) => sum + count, 0) / 2
-  let bucket = 0
-  for (; bucket < BUCKETS; bucket++) {
-    for (const { histogram } of columns) left -= histogram[bucket] ?? 0
-    if (left <= 0) break
-  }
+  const counts = new Float64Array(BUCKETS)
+  for (const { histogram } of columns) addCounts(counts, histogram)
+  const bucket = counts.findIndex(count => (left -= count) <= 0)
   bits.setBigUint64(0, BigInt(bucket) << BigInt(32 + BUCKET_SHIFT))
   return bits.getFloat64(0)
+}
+
+function addCounts(sums: Float64Array, counts: Uint32Array): void {
+  for (let i = 0; i < BUCKETS; i++) sums[i] = (sums[i] as number) + (counts[i] as number)
 }
 
 const [ONE_A, ONE_B] = [new Float64Array(1), new Float64Array(1)]
@@ -221,11 +238,11 @@ export class Survey implements NumberSink {
   add(index: number, a: number, b: number, locate: Locate, precision?: Precision): void {
     ONE_A[0] = a
     ONE_B[0] = b
-    this.#columnAt(index).addAll(ONE_A, ONE_B, locate, precision)
+    this.#columnAt(index).addAll(ONE_A, ONE_B, locate, 1, precision)
   }
 
-  addAll(index: number, as: Float64Array, bs: Float64Array, locate: LocateIn): void {
-    this.#columnAt(index).addAll(as, bs, locate)
+  addAll(index: number, as: Float64Array, bs: Float64Array, locate: LocateIn, step: number): void {
+    this.#columnAt(index).addAll(as, bs, locate, step)
   }
 
   #columnAt(index: number): SurveyedColumn {

@@ -8,6 +8,8 @@ export const LOOKAHEAD = 4 * MAX_NUMBER_CHARS
 const [PLUS, MINUS, POINT, ZERO, NINE] = [0x2b, 0x2d, 0x2e, 0x30, 0x39]
 const [LOWER_D, LOWER_E] = [0x64, 0x65]
 const POWERS_OF_TEN = Float64Array.from({ length: 23 }, (_, i) => Number(`1e${i}`))
+const SIGN_LENGTHS = Uint8Array.from({ length: 256 }, (_, byte) => Number(isSign(byte)))
+const SIGN_FACTORS = Float64Array.from({ length: 256 }, (_, byte) => (byte === MINUS ? -1 : 1))
 
 /** Fortran leaves out the letter before an exponent of three digits, as in 0.557-120. */
 const BARE_EXPONENT = /^[-+][1-3]\d\d(?![\w.])/
@@ -24,8 +26,9 @@ export const IS_WORD_BYTE = Uint8Array.from({ length: 256 }, (_, byte) =>
 
 /** A position in a text of any length, which can parse the number there without allocating. */
 export class TextCursor {
-  /** a zero byte follows the data */
-  readonly bytes = Buffer.alloc(READ_BLOCK_BYTES + 2)
+  /** zero bytes follow the data */
+  readonly bytes = Buffer.alloc(READ_BLOCK_BYTES + 8)
+  readonly #view = new DataView(this.bytes.buffer)
   at = 0
   end = 0
 
@@ -58,7 +61,8 @@ export class TextCursor {
   parseNumber(start: number): boolean {
     const { bytes } = this
     const sign = bytes[start]
-    const first = sign === MINUS || sign === PLUS ? start + 1 : start
+    // signs are random, so a branch on them would be mispredicted
+    const first = start + (SIGN_LENGTHS[sign as number] as number)
     let at = first
     let mantissa = 0
     let digit = 0
@@ -69,6 +73,8 @@ export class TextCursor {
     }
     const whole = at - first
     const point = bytes[at] === POINT ? at++ : -1
+    for (let four: number; (four = fourDigits(this.#view.getInt32(at, true))) >= 0; at += 4)
+      mantissa = mantissa * 10_000 + four
     while ((digit = (bytes[at] as number) - ZERO) >>> 0 <= 9) {
       mantissa = mantissa * 10 + digit
       at++
@@ -76,7 +82,11 @@ export class TextCursor {
     const fraction = point < 0 ? 0 : at - point - 1
     if (whole + fraction === 0 || at - start > MAX_NUMBER_CHARS) return false
     let digits = whole + fraction
-    for (let i = first; i < at && (bytes[i] === ZERO || i === point); i++) if (i !== point) digits--
+    // likewise for a single leading zero
+    const zeros = Number(bytes[first] === ZERO)
+    digits -= zeros
+    for (let i = first + zeros + Number(first + zeros === point); i < at && (bytes[i] === ZERO || i === point); i++)
+      if (i !== point) digits--
     let exponent = 0
     const letter = (bytes[at] as number) | 0x20
     const isBare =
@@ -101,8 +111,9 @@ export class TextCursor {
     if (isJoined && !isComplex && !(mayTouch && this.#matches(TOUCHING, at))) return false
     this.isImaginary = isComplex && !isSign(bytes[at])
     const decimals = fraction - exponent
-    const size = mantissa / (POWERS_OF_TEN[decimals] ?? 10 ** decimals)
-    this.value = sign === MINUS ? -size : size
+    const size =
+      mantissa / (decimals >>> 0 < POWERS_OF_TEN.length ? (POWERS_OF_TEN[decimals] as number) : 10 ** decimals)
+    this.value = size * (SIGN_FACTORS[sign as number] as number)
     this.numberEnd = at
     this.decimals = decimals
     this.digits = digits
@@ -146,6 +157,14 @@ export class TextCursor {
     const parts = [before.subarray(before.lastIndexOf('\n') + 1), lineEnd < 0 ? after : after.subarray(0, lineEnd)]
     return JSON.stringify(Buffer.concat(parts).toString())
   }
+}
+
+/** The value of four ASCII digits in a little-endian word, or -1 if one is no digit. */
+function fourDigits(word: number): number {
+  const digits = word ^ 0x30303030
+  if ((((digits + 0x06060606) | digits) & 0xf0f0f0f0) !== 0) return -1
+  const pairs = (Math.imul(digits, 10) + (digits >> 8)) & 0x00ff00ff
+  return (pairs & 0xff) * 100 + (pairs >> 16)
 }
 
 function isSign(byte: number | undefined): boolean {

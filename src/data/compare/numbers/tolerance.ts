@@ -132,10 +132,11 @@ class Judge implements NumberSink {
     this.#pair = pair
   }
 
-  addAll(index: number, as: Float64Array, bs: Float64Array, locate: LocateIn): void {
+  addAll(index: number, as: Float64Array, bs: Float64Array, locate: LocateIn, step: number): void {
     let i = 0
     const locateCurrent: Locate = () => locate(i)
-    for (; i < as.length; i++) if (as[i] !== bs[i]) this.add(index, as[i] as number, bs[i] as number, locateCurrent)
+    for (; i < as.length; i += step)
+      if (as[i] !== bs[i]) this.add(index, as[i] as number, bs[i] as number, locateCurrent)
   }
 
   add(index: number, a: number, b: number, locate: Locate, precision?: Precision): void {
