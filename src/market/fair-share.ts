@@ -1,16 +1,21 @@
 /**
- * Max-min fair allocation of slots.
+ * Weighted max-min fair allocation of slots.
  * @param wants current demand, by key
  */
-export function equalShares(slots: number, wants: ReadonlyMap<string, number>): ReadonlyMap<string, number> {
+export function fairShares(
+  slots: number,
+  wants: ReadonlyMap<string, number>,
+  weightOf: (key: string) => number = () => 1
+): ReadonlyMap<string, number> {
   const shares = new Map([...wants.keys()].map(key => [key, 0]))
   let left = slots
   for (;;) {
     const unsatisfied = [...wants].filter(([key, wanted]) => (shares.get(key) ?? 0) < wanted)
     if (unsatisfied.length === 0 || left <= 0) return shares
-    const each = Math.max(1, Math.floor(left / unsatisfied.length))
+    const [round, weights] = [left, unsatisfied.reduce((sum, [key]) => sum + weightOf(key), 0)]
     for (const [key, wanted] of unsatisfied) {
-      const more = Math.min(each, wanted - (shares.get(key) ?? 0), left)
+      const due = Math.max(1, Math.floor((round * weightOf(key)) / weights))
+      const more = Math.min(due, wanted - (shares.get(key) ?? 0), left)
       shares.set(key, (shares.get(key) ?? 0) + more)
       left -= more
     }
@@ -18,7 +23,7 @@ export function equalShares(slots: number, wants: ReadonlyMap<string, number>): 
 }
 
 interface Account {
-  /** machine time received, in virtual milliseconds */
+  /** machine time received divided by its weight, in virtual milliseconds */
   served: number
   /** smoothed length of its runs; undefined until the first has ended */
   runMs?: number
@@ -35,9 +40,16 @@ const SMOOTHING = 0.2
 export class FairQueue {
   readonly #accounts = new Map<string, Account>()
   #clock = 0
+  #active: ReadonlySet<string> = new Set()
+  readonly #weightOf: (key: string) => number
+
+  constructor(weightOf: (key: string) => number = () => 1) {
+    this.#weightOf = weightOf
+  }
 
   /** @param active keys with work; the others are dropped once the virtual clock passes them */
   setActive(active: ReadonlySet<string>): void {
+    this.#active = active
     for (const [key, account] of this.#accounts) {
       if (account.served > this.#clock) continue
       if (active.has(key)) account.served = this.#clock
@@ -63,12 +75,23 @@ export class FairQueue {
     return this.#account(key).served - this.#account(other).served
   }
 
+  /** The machine time that active keys of other weights are due before this one. */
+  weightedWaitMs(key: string): number {
+    const served = (of: string): number => this.#accounts.get(of)?.served ?? this.#clock
+    let waitMs = 0
+    for (const other of this.#active) {
+      const weight = this.#weightOf(other)
+      if (weight !== this.#weightOf(key)) waitMs += weight * Math.max(0, served(key) - served(other))
+    }
+    return waitMs
+  }
+
   /** Begins a run. Returns its charge in milliseconds. */
   begin(key: string): number {
     const account = this.#account(key)
     const charge = this.runMs(key)
     this.#clock = Math.max(this.#clock, account.served)
-    account.served += charge
+    account.served += charge / this.#weightOf(key)
     return charge
   }
 
@@ -78,13 +101,13 @@ export class FairQueue {
    */
   end(key: string, charged: number, ranMs: number, extraSlotMs = 0): void {
     const account = this.#account(key)
-    account.served += ranMs + extraSlotMs - charged
+    account.served += (ranMs + extraSlotMs - charged) / this.#weightOf(key)
     account.runMs = account.runMs === undefined ? ranMs : account.runMs + SMOOTHING * (ranMs - account.runMs)
   }
 
   /** Charges time outside any run. Ignores negative amounts. */
   charge(key: string, ms: number): void {
-    if (ms > 0) this.#account(key).served += ms
+    if (ms > 0) this.#account(key).served += ms / this.#weightOf(key)
   }
 
   /** Expected duration of a key's next run; the mean of the others until it has finished one. */

@@ -106,6 +106,8 @@ const PriceRulesSchema = Type.Object(
   closed
 )
 
+export const MAX_WEIGHT = 100
+
 const fields = {
   /** caps while the machine is in use, percent of all cores and memory */
   inUse: Caps,
@@ -171,6 +173,8 @@ const fields = {
   coordinators: Lists,
   apps: Lists,
   images: Lists,
+  /** by peer id: a coordinator's share of the machine, relative to others that have work; default 1 */
+  weights: Type.Record(Type.String(), Type.Integer({ minimum: 1, maximum: MAX_WEIGHT }), { maxProperties: 1000 }),
   /** price rules that differ from those of the command line */
   price: Type.Partial(PriceRulesSchema, closed)
 }
@@ -228,6 +232,7 @@ const DESKTOP: OwnerRules = {
   coordinators: EVERYTHING,
   apps: EVERYTHING,
   images: EVERYTHING,
+  weights: {},
   price: {}
 }
 

@@ -23,6 +23,7 @@ import type {
   RoundResult,
   UsageReport
 } from './control.ts'
+import { MAX_REPORTED_JOBS } from '../model/job-progress.ts'
 import { MAX_RESTRICTIONS } from '../model/restriction.ts'
 import { MAX_DESCRIPTION_CHARS } from '../model/invitation.ts'
 
@@ -87,6 +88,8 @@ const CHECKS: Checks = {
     attempts('heartbeatAck.unknown', value.unknown, LIVE_ATTEMPTS)
     integer('heartbeatAck.ttlMs', value.ttlMs)
     integer('heartbeatAck.sentAtMs', value.sentAtMs)
+    count('heartbeatAck.progress', value.progress?.jobs ?? [], MAX_REPORTED_JOBS)
+    for (const job of value.progress?.jobs ?? []) jobId('heartbeatAck.progress.jobId', job.jobId)
   },
   recall: value => {
     attempt('recall.attempt', value.attempt)

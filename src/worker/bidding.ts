@@ -1,8 +1,8 @@
-import { chargedFor } from './billing/accounts.ts'
+import { chargedFor, shareKeyFor } from './billing/accounts.ts'
 import { stored } from '../kernel/stored.ts'
 import { Limiter } from '../util/limits/limiter.ts'
 import { priceTooHigh, ROUND_MS } from '../market/auction.ts'
-import { equalShares } from '../market/fair-share.ts'
+import { fairShares } from '../market/fair-share.ts'
 import { priceFor } from '../market/pricing.ts'
 import { formatByc } from '../model/bytechip.ts'
 import { LIMITS } from '../model/limits.ts'
@@ -14,9 +14,11 @@ import { unfairTo } from './verification/coordinator-fairness.ts'
 import { coordinatorPolicy } from './coordinator-policy.ts'
 import { offeredResources, needsOf, whyIneligible } from './eligibility.ts'
 import { whyNoNewWork } from './owner/restrictions.ts'
+import { weightOf } from './owner/weights.ts'
 import { advertisedLevel, clampToPriceRules, ownPrice, priceRules } from './price-rules.ts'
 import { type AwaitedPrice, type PriceResponse, priceRequestFor, priceScriptFailure } from './pricing.ts'
 import type { CoordinatorView, WorkerState, WorkerTurn } from './state.ts'
+import { turnIsFarOff } from './weighted-turns.ts'
 
 /**
  * Responds to an announcement with a sealed bid or a reason for not bidding. Deferred if the price script must run.
@@ -91,9 +93,11 @@ function bidAt(turn: WorkerTurn, peer: string, announce: Announce, price: bigint
   const { state } = turn
   const { jobId, round, maxPrice, member } = announce
   const charged = chargedFor(state, peer)
+  const share = shareKeyFor(state, peer)
   // apply the same credit check as the lease will: coordinators rely on bids to know who can verify a result
-  const usual = priceFor(price, announce.workMs, Math.ceil(state.queue.runMs(charged)))
-  const why = price > maxPrice ? priceTooHigh(price, maxPrice) : unfairTo(state, peer, turn.now)
+  const usual = priceFor(price, announce.workMs, Math.ceil(state.queue.runMs(share)))
+  const why =
+    price > maxPrice ? priceTooHigh(price, maxPrice) : (unfairTo(state, peer, turn.now) ?? turnIsFarOff(state, share))
   if (why !== undefined) return declineToBid(turn, peer, announce, why)
   const owed = creditProblem(turn, { coordinator: peer, charged, member }, usual > price ? usual : price)
   if (owed !== undefined && !lendsExtraRun(turn, peer, member)) return declineToBid(turn, peer, announce, owed)
@@ -247,25 +251,23 @@ function slotsFor(turn: WorkerTurn, coordinator: string): number {
 /** A coordinator counts as having demand for this long after an announcement. */
 const ANNOUNCED_MS = 5000
 
-/**
- * A coordinator's max-min fair share of the slots: an equal share plus whatever others leave unused. Untrusted
- * coordinators on one host count as one.
- */
+/** A coordinator's max-min fair share of the slots: its share by weight, plus whatever others leave unused. */
 export function shareOf({ state, now, tally }: WorkerTurn, slots: number, coordinator: string): number {
   const demand = new Map<string, number>()
-  const own = chargedFor(state, coordinator)
+  const own = shareKeyFor(state, coordinator)
   for (const { peer, admitted, announcedAtMs } of state.coordinators.values()) {
     const count = tally.live(peer)
     const hasAnnounced = announcedAtMs !== undefined && now - announcedAtMs < ANNOUNCED_MS
-    const charged = chargedFor(state, peer)
-    if (admitted && (count > 0 || charged === own || hasAnnounced))
-      demand.set(charged, (demand.get(charged) ?? 0) + count)
+    const key = shareKeyFor(state, peer)
+    if (admitted && (count > 0 || key === own || hasAnnounced)) demand.set(key, (demand.get(key) ?? 0) + count)
   }
   if (slots === 0 || demand.size <= 1) return slots
-  const equal = Math.ceil(slots / demand.size)
+  const weight = (key: string): number => weightOf(state, key)
+  const weights = [...demand.keys()].reduce((sum, key) => sum + weight(key), 0)
+  const due = (key: string): number => Math.ceil((slots * weight(key)) / weights)
   // assume unlimited demand if the share is saturated or nothing has started yet
-  for (const [peer, count] of demand) if (count >= equal || count === 0) demand.set(peer, slots)
-  return Math.max(equal, equalShares(slots, demand).get(own) ?? 0)
+  for (const [key, count] of demand) if (count >= due(key) || count === 0) demand.set(key, slots)
+  return Math.max(due(own), fairShares(slots, demand, weight).get(own) ?? 0)
 }
 
 /** Time until the owner's schedule or the worker's lifetime ends all work here; 0 when neither does. */

@@ -6,6 +6,7 @@ import type { Reason } from '../model/reasons.ts'
 import { type CoordinatorReputation, decayedReputation, unfairness } from '../verification/coordinator-reputation.ts'
 import { freeForMs } from './bidding.ts'
 import { earningsToday, creditFor } from './billing/credit.ts'
+import { type CurrentJob, currentJobs } from './current-work.ts'
 import type { Allowance, Conditions } from './owner/allowance.ts'
 import { whyNoNewWork } from './owner/restrictions.ts'
 import { priceRules } from './price-rules.ts'
@@ -49,6 +50,8 @@ export interface WorkerStatus {
   /** time until the owner's schedule ends all work, milliseconds; 0 when it does not */
   readonly freeFor: number
   readonly running: readonly RunningTask[]
+  /** the partitioned jobs that it works on; absent in nodes of earlier releases */
+  readonly jobs?: readonly CurrentJob[]
   /** leases that have not begun */
   readonly queued: number
   readonly coordinators: readonly Readonly<
@@ -61,6 +64,8 @@ export interface WorkerStatus {
   /** set by `nightshift lend`: the only coordinators that it serves */
   readonly lentTo?: readonly string[]
   readonly today: { readonly earned: string; readonly accepted: number; readonly rejected: number }
+  /** accepted results of all time, their run time and their price; absent in nodes of earlier releases */
+  readonly total?: { readonly earned: string; readonly accepted: number; readonly runMs: number }
   /** the pricing strategy, and the price script's latest failure */
   readonly price: {
     readonly strategy: PriceRules['strategy']
@@ -117,6 +122,7 @@ export function workerStatus(state: WorkerState, now: number, commands: readonly
         runningMs: now - Math.max(attempt.begunAtMs, slotFreeAt(state))
       }))
       .concat(commands),
+    jobs: currentJobs(state, now),
     queued:
       [...state.attempts.values()].filter(attempt => attempt.state === 'QUEUED').length +
       handedOver.length -
@@ -132,11 +138,21 @@ export function workerStatus(state: WorkerState, now: number, commands: readonly
     coordinatorDescriptions: coordinatorDescriptions(state),
     ...(state.config.lentTo === undefined ? {} : { lentTo: [...state.config.lentTo.keys()] }),
     today: { earned: formatByc(day.amount), accepted: day.accepted, rejected: day.rejected },
+    total: totalOf(state),
     price: {
       strategy: priceRules(state).strategy,
       ...(state.priceError === undefined ? {} : { trouble: state.priceError })
     },
     pending: formatByc(pending)
+  }
+}
+
+function totalOf({ earnings }: WorkerState): NonNullable<WorkerStatus['total']> {
+  const all = [...earnings.values()]
+  return {
+    earned: formatByc(all.reduce((sum, { amount }) => sum + amount, 0n)),
+    accepted: all.reduce((sum, { accepted }) => sum + accepted, 0),
+    runMs: all.reduce((sum, { ranMs }) => sum + ranMs, 0)
   }
 }
 
@@ -168,12 +184,20 @@ export interface DayOfWork {
   readonly earned: string
   readonly accepted: number
   readonly rejected: number
+  /** run time of the accepted results, milliseconds; absent in nodes of earlier releases */
+  readonly runMs?: number
 }
 
 /** Days with accepted or rejected results, newest first. */
 export function daysOfWork({ days }: WorkerState): readonly DayOfWork[] {
   return [...days]
-    .map(([date, { amount, accepted, rejected }]) => ({ date, earned: formatByc(amount), accepted, rejected }))
+    .map(([date, { amount, accepted, rejected, ranMs }]) => ({
+      date,
+      earned: formatByc(amount),
+      accepted,
+      rejected,
+      runMs: ranMs
+    }))
     .sort((a, b) => (a.date < b.date ? 1 : -1))
 }
 
@@ -186,6 +210,9 @@ export interface CoordinatorAccount {
   readonly admitted: boolean
   /** price of the results it accepted */
   readonly earned: string
+  /** their number, and their run time in milliseconds; absent in nodes of earlier releases */
+  readonly accepted?: number
+  readonly runMs?: number
   /** total of its receipts */
   readonly receipted: string
   /** number of its highest receipt */
@@ -217,12 +244,15 @@ export function coordinatorAccounts(state: WorkerState, now: number): readonly C
     const unfair = unfairness(remembered, now)
     const { exposure, promised } = tally.outstanding(coordinator)
     const view = state.coordinators.get(coordinator)
+    const { amount = 0n, accepted = 0, ranMs = 0 } = state.earnings.get(coordinator) ?? {}
     return {
       coordinator,
       ...(names[coordinator] === undefined ? {} : { name: names[coordinator] }),
       connected: view !== undefined,
       admitted: view?.admitted ?? false,
-      earned: formatByc(state.earnings.get(coordinator)?.amount ?? 0n),
+      earned: formatByc(amount),
+      accepted,
+      runMs: ranMs,
       receipted: formatByc(channel.cumulative),
       seq: channel.seq,
       exposure: formatByc(exposure),

@@ -31,6 +31,7 @@ import { addLoss, addWaste, countEarnings, countLoss, setOwedInSum, setPaid } fr
 import { expectDraw, recordConduct, noteFault, noteRecall } from './verification/coordinator-fairness.ts'
 import { returnWaitingLeases, fileListFits } from './leases.ts'
 import { runShareOf } from './owner/restrictions.ts'
+import { shareKey } from './owner/weights.ts'
 import { endRun, slotsTakenBy } from './run-queue.ts'
 import { drainingReason, isPreempted } from './owner/restrictions.ts'
 import type { TaskResult, WorkerTurn } from './state.ts'
@@ -55,7 +56,7 @@ export function onTaskDone(turn: WorkerTurn, key: string, result: TaskResult, co
   const isCharged = attempt === undefined && ranMs * slotsTakenBy(turn.state, task) <= task.chargedMs
   const tookMs = isCharged ? ranMs : endRun(turn.state, task, { ranMs, waitedMs }, turn.now)
   // charge idle time too, or tasks that end just before their content is late could idle all slots almost for free
-  turn.state.queue.charge(task.charged, ranMs + idleMs - tookMs)
+  turn.state.queue.charge(shareKey(turn.state, task), ranMs + idleMs - tookMs)
   const hasRun = attempt !== undefined && (result.ok || result.usage.wallMs > 0)
   if (hasRun) turn.state.unusedLeases.peek(task.charged)?.refund()
   if (attempt !== undefined) handleResult(turn, key, task, result, content)

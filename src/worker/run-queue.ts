@@ -3,8 +3,10 @@ import type { ContentWait, LeasedTask, QueuedAttempt, StartedAttempt } from './a
 import { coordinatorPolicy } from './coordinator-policy.ts'
 import { resourceFractions } from './eligibility.ts'
 import { boundsOf } from './leases.ts'
+import { shareKey } from './owner/weights.ts'
 import type { WorkerState, WorkerTurn } from './state.ts'
 import { isReadyToStart, reportResumption } from './checkpoints.ts'
+import { anticipatedShares, anticipateNextLease, endAnticipation, isOthersTurn } from './weighted-turns.ts'
 
 /** @param wait undefined once the content has arrived */
 export function noteContentWait({ state }: WorkerTurn, key: string, wait: ContentWait | undefined): void {
@@ -24,14 +26,14 @@ export function notePause({ state }: WorkerTurn, key: string, isPaused: boolean)
 }
 
 /**
- * Dispatches queued leases: FIFO per coordinator, fair-queued by run time across coordinators. A few extra are
+ * Dispatches queued leases: FIFO per coordinator, fair-queued by weighted run time across coordinators. A few extra are
  * dispatched so that their input is prefetched. Tasks with late content count only against their own coordinator. A
  * task whose disk reservation does not fit is skipped for now.
  */
 export function startQueued(turn: WorkerTurn): void {
   const { attempts, config, queue } = turn.state
   const waiting = new Map<string, [string, QueuedAttempt][]>()
-  const active = new Set<string>()
+  const active = new Set(anticipatedShares(turn))
   const { diskMiB } = boundsOf(turn.state)
   const reservedMiB = new Limiter()
   const dispatched = new Map<string, number>()
@@ -39,45 +41,51 @@ export function startQueued(turn: WorkerTurn): void {
   let running = 0
   for (const [key, attempt] of attempts.unfinished) {
     if (attempt.state === 'QUEUED' && !isReadyToStart(turn, attempt)) continue
-    active.add(attempt.charged)
+    const its = shareKey(turn.state, attempt)
+    active.add(its)
     if (attempt.state === 'RUNNING') {
       if (attempt.contentWait !== 'late') running++
       if (attempt.contentWait === 'moment') fetching.push(attempt)
-      dispatched.set(attempt.charged, (dispatched.get(attempt.charged) ?? 0) + dispatchWeight(turn.state, attempt))
-      reservedMiB.add(attempt.charged, attempt.announced.minDiskMiB)
+      dispatched.set(its, (dispatched.get(its) ?? 0) + dispatchWeight(turn.state, attempt))
+      reservedMiB.add(its, attempt.announced.minDiskMiB)
       continue
     }
-    const pending = waiting.get(attempt.charged) ?? []
-    waiting.set(attempt.charged, pending)
+    const pending = waiting.get(its) ?? []
+    waiting.set(its, pending)
     pending.push([key, attempt])
   }
   queue.setActive(active)
   for (const pending of waiting.values()) pending.reverse()
   for (;;) {
-    const charged = queue.next(waiting.keys())
-    if (charged === undefined) return
-    const limit = config.slots * (1 + tasksAhead(queue.runMs(charged)))
-    if (running >= limit && running - countYielding(turn, charged, fetching) >= limit) {
+    const share = queue.next(waiting.keys())
+    if (share === undefined) return
+    const limit = config.slots * (1 + tasksAhead(queue.runMs(share)))
+    if (running >= limit && running - countYielding(turn, share, fetching) >= limit) {
       // content waits are charged only on completion, so it may be first in the queue undeservedly
-      waiting.delete(charged)
+      waiting.delete(share)
       const second = queue.next(waiting.keys())
-      const its = fetching.filter(task => task.charged === charged)
+      const its = fetching.filter(task => shareKey(turn.state, task) === share)
       if (second === undefined || countYielding(turn, second, its) === 0) return
       continue
     }
-    const own = dispatched.get(charged) ?? 0
-    const pending = waiting.get(charged) ?? []
+    if (isOthersTurn(turn.state, share, running)) {
+      waiting.delete(share)
+      continue
+    }
+    const own = dispatched.get(share) ?? 0
+    const pending = waiting.get(share) ?? []
     const next = own < limit ? pending.pop() : undefined
-    if (next === undefined || pending.length === 0) waiting.delete(charged)
+    if (next === undefined || pending.length === 0) waiting.delete(share)
     if (next === undefined) continue
     const [key, queued] = next
     const { parked: _, ...task } = queued
     const neededMiB = task.announced.minDiskMiB
-    if (neededMiB > 0 && running + own > 0 && !reservedMiB.fitsFairly(charged, neededMiB, diskMiB)) continue
-    reservedMiB.add(charged, neededMiB)
-    dispatched.set(charged, own + dispatchWeight(turn.state, task))
-    const started = { state: 'RUNNING', begunAtMs: turn.now, chargedMs: queue.begin(charged) } as const
+    if (neededMiB > 0 && running + own > 0 && !reservedMiB.fitsFairly(share, neededMiB, diskMiB)) continue
+    reservedMiB.add(share, neededMiB)
+    dispatched.set(share, own + dispatchWeight(turn.state, task))
+    const started = { state: 'RUNNING', begunAtMs: turn.now, chargedMs: queue.begin(share) } as const
     attempts.set(key, Object.assign({}, task, started))
+    endAnticipation(turn.state, share)
     reportResumption(turn, queued)
     turn.effect({ kind: 'run', key, task })
     running++
@@ -85,12 +93,12 @@ export function startQueued(turn: WorkerTurn): void {
 }
 
 /**
- * Counts others' downloading tasks that yield to `charged` because, including that wait, they have had at least as
+ * Counts others' downloading tasks that yield to `share` because, including that wait, they have had at least as
  * much time. Otherwise an untrusted peer could block all slots for seconds whenever the queue is empty.
  */
-function countYielding({ state, now }: WorkerTurn, charged: string, fetching: readonly StartedAttempt[]): number {
-  const ofOthers = fetching.filter(task => task.charged !== charged)
-  return ofOthers.filter(task => state.queue.leadMs(charged, task.charged) <= now - task.begunAtMs).length
+function countYielding({ state, now }: WorkerTurn, share: string, fetching: readonly StartedAttempt[]): number {
+  const ofOthers = fetching.filter(task => shareKey(state, task) !== share)
+  return ofOthers.filter(task => state.queue.leadMs(share, shareKey(state, task)) <= now - task.begunAtMs).length
 }
 
 /** Large untrusted tasks count as several: they run serially, so two per slot could block others for weeks. */
@@ -129,7 +137,9 @@ export function endRun(
 ): number {
   const { ends, queue, config } = state
   const tookMs = Math.max(ranMs, now - Math.max(attempt.begunAtMs + waitedMs, slotFreeAt(state)))
-  queue.end(attempt.charged, attempt.chargedMs, tookMs, (slotsTakenBy(state, attempt) - 1) * ranMs)
+  const share = shareKey(state, attempt)
+  anticipateNextLease(state, share, tookMs, now)
+  queue.end(share, attempt.chargedMs, tookMs, (slotsTakenBy(state, attempt) - 1) * ranMs)
   ends.push(now)
   if (ends.length > config.slots) ends.shift()
   return tookMs

@@ -28,6 +28,7 @@ import {
   type OwnerCommand,
   type OwnerState
 } from './owner/allowance.ts'
+import { weightOf } from './owner/weights.ts'
 import { type PriceResponse, type PriceRequest, PriceQueue } from './pricing.ts'
 import { Tally } from './billing/tally.ts'
 import type { ContainerGpuLimits } from '../model/gpu.ts'
@@ -103,6 +104,8 @@ export interface WorkerState {
   readonly unusedLeases: RateLimiter
   /** divides the machine's time among coordinators */
   readonly queue: FairQueue
+  /** freed slots that wait for a share's next lease; see `weighted-turns.ts` */
+  anticipated: { readonly share: string; readonly until: number }[]
   /** messages that may wait for the next frame to a coordinator */
   readonly delayed: DelayedMessages
   /** end times of the latest tasks, one per slot, milliseconds */
@@ -156,6 +159,8 @@ export interface CoordinatorView {
   shouldDisconnect?: boolean
   /** by job */
   readonly bids: BoundedMap<string, StandingBid>
+  /** by job: the chunks done and in all, as it last reported them */
+  progress?: BoundedMap<string, { readonly done: number; readonly total: number; readonly at: number }>
   /** when it last announced a job */
   announcedAtMs?: number
   /** slots in the last offer to it, and when that was sent, milliseconds */
@@ -214,6 +219,7 @@ export function initialWorkerState(signer: Signer, config: WorkerConfig, offered
   const { hardware, cores, memoryMiB, numericClass = '' } = config
   // Two full queues more, because a job that ends recalls all its leases.
   const leaseBurst = LIMITS.unusedLeaseRate.burst + 2 * config.slots * LIMITS.queuedLeasesPerSlot
+  const owner = initialOwnerState({ cores, memoryMiB, tasks: config.slots })
   return {
     self: signer.self,
     signer,
@@ -226,13 +232,14 @@ export function initialWorkerState(signer: Signer, config: WorkerConfig, offered
     cancelled: new Map(),
     earnings: new Map(),
     days: new Map(),
-    owner: initialOwnerState({ cores, memoryMiB, tasks: config.slots }),
+    owner,
     dueDraws: new BoundedMap(MAX_DUE_DRAWS),
     auctions: new BoundedMap(MAX_AUCTIONS),
     hostLosses: new BoundedMap(MAX_HOSTS),
     newCoordinatorDebts: new BoundedMap(MAX_HOSTS),
     unusedLeases: new RateLimiter({ ...LIMITS.unusedLeaseRate, burst: leaseBurst }, MAX_HOSTS),
-    queue: new FairQueue(),
+    queue: new FairQueue(key => weightOf({ owner }, key)),
+    anticipated: [],
     delayed: new DelayedMessages(),
     ends: [],
     priceQueue: new PriceQueue(),

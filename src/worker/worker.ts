@@ -16,6 +16,7 @@ import {
   sendHeartbeats,
   watchCredit
 } from './coordinator-session.ts'
+import { noteProgress } from './current-work.ts'
 import { countLoss } from './billing/credit.ts'
 import {
   forgetMissedDraws,
@@ -29,6 +30,7 @@ import { onReceipt } from './billing/payments.ts'
 import { onRecall, onRevealRequest, onTaskDone, onVerdict } from './results.ts'
 import { noteContentWait, notePause, startQueued } from './run-queue.ts'
 import type { CoordinatorView, WorkerEvent, WorkerState, WorkerTurn } from './state.ts'
+import { returnFarOffLeases } from './weighted-turns.ts'
 import {
   forgetOldCheckpoints,
   onCheckpointAck,
@@ -109,6 +111,7 @@ function onTick(turn: WorkerTurn): void {
   }
   updateAllowance(turn)
   reviewParked(turn)
+  returnFarOffLeases(turn)
   offerChangedShares(turn)
   sendHeartbeats(turn)
   watchCredit(turn)
@@ -182,6 +185,7 @@ function onWorkMessage(turn: WorkerTurn, view: CoordinatorView, message: Message
     onRecall(turn, peer, message.recall.attempt, message.recall.reason?.code ?? 'CANCELLED')
   else if (message.heartbeatAck !== undefined) {
     noteRenewal(turn, view, message.heartbeatAck)
+    noteProgress(view, message.heartbeatAck, turn.now)
     view.heartbeatIntervalMs = message.heartbeatAck.intervalMs
     for (const attempt of message.heartbeatAck.unknown) onRecall(turn, peer, attempt)
   }

@@ -1,8 +1,8 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { equalShares, FairQueue } from '../../src/market/fair-share.ts'
+import { fairShares, FairQueue } from '../../src/market/fair-share.ts'
 
-describe('equalShares', () => {
+describe('fairShares', () => {
   it('is work-conserving and gives each party an equal share up to its demand', () => {
     fc.assert(
       fc.property(
@@ -10,7 +10,7 @@ describe('equalShares', () => {
         fc.array(fc.nat(100), { minLength: 1, maxLength: 12 }),
         (slots, wanted) => {
           const wants = new Map(wanted.map((want, i) => [`c${i}`, want]))
-          const shares = equalShares(slots, wants)
+          const shares = fairShares(slots, wants)
           const sum = [...shares.values()].reduce((a, b) => a + b, 0)
           expect(sum).toBe(
             Math.min(

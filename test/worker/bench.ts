@@ -31,7 +31,7 @@ interface LeaseTerms {
 
 /** The real worker core, driven turn by turn. It bids one unit per millisecond of work. */
 export class Bench {
-  state: WorkerState = fresh()
+  state: WorkerState
   now = 1_000_000
   sent: Message[] = []
   /** The coordinator that messages come from. */
@@ -39,6 +39,10 @@ export class Bench {
   disconnected: string[] = []
   /** Simulated database contents. */
   readonly stored = new Map<string, string>()
+
+  constructor(slots = 4) {
+    this.state = fresh(slots)
+  }
 
   turn(...events: WorkerEvent[]): readonly Message[] {
     const turn = new WorkerTurn(this.state, this.now)
@@ -139,11 +143,11 @@ export class Bench {
   }
 }
 
-function fresh(): WorkerState {
+function fresh(slots: number): WorkerState {
   return initialWorkerState(
     namedSigner('w'),
     {
-      slots: 4,
+      slots,
       priceLevel: 1,
       isolation: 'namespaces',
       operator: '',

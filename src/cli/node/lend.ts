@@ -5,10 +5,14 @@ import { NightshiftError } from '../../model/errors.ts'
 import { coordinatorLabel, publicNameOf } from '../../model/invitation.ts'
 import { machineName } from '../../model/machine.ts'
 import { type Borrower, hasSameNames, type Lending, readLending } from '../../node/lending.ts'
+import { MAX_WEIGHT } from '../../model/owner-rules.ts'
+import { changeSettings, settingsFile, withSetting } from '../../node/owner-settings.ts'
+import { readOwnerRules } from '../../node/owner-watch.ts'
 import { readWallet } from '../../node/wallet-file.ts'
 import { containerNotice } from '../../node/worker-notices.ts'
 import { present, reasonText, roundedAmount } from '../../util/format.ts'
 import { claimMachineRoot, dataDirectory } from '../../util/paths.ts'
+import { weightOf } from '../../worker/owner/weights.ts'
 import type { WorkerStatus } from '../../worker/reports.ts'
 import { addCommand, type Run, withOutput } from '../options.ts'
 import { type CommandOptions, printResult, printRows, say } from '../output.ts'
@@ -26,6 +30,11 @@ export function define(command: Command, run: Run): void {
     .option('--team <name>', "add your hours to a team on those pages; '' leaves it")
     .action(run(lend))
   addCommand(command, 'list', 'list the coordinators that this machine lends to').action(run(list))
+  addCommand(
+    command,
+    'weight <coordinator> <weight>',
+    `set a coordinator's share of this machine, from 1 (default) to ${MAX_WEIGHT}`
+  ).action(run(setWeight))
   addCommand(command, 'remove <coordinator>', 'stop lending to a coordinator, by name or id').action(run(remove))
 }
 
@@ -141,8 +150,11 @@ async function list({ output }: CommandOptions): Promise<void> {
   const { coordinators } = await currentLending()
   const status = await runningWorkerStatus()
   const accounts = (await readWallet(dataDirectory('worker')))?.coordinators ?? []
+  // invalid settings must not hide the list
+  const rules = await readOwnerRules(settingsFile({})).catch(() => undefined)
   const rows = coordinators.map(borrower => ({
     ...borrower,
+    weight: weightOf({ owner: { rules } }, borrower.peer),
     containers: borrower.containers === true,
     state: connectionText(borrower.peer, status),
     earned: accounts.find(({ coordinator }) => coordinator === borrower.peer)?.earned ?? '0'
@@ -150,9 +162,27 @@ async function list({ output }: CommandOptions): Promise<void> {
   printRows(output, 'coordinators', rows, {
     coordinator: row => coordinatorLabel(row.peer, row.name),
     containers: row => (row.containers ? 'yes' : 'no'),
+    weight: row => String(row.weight),
     earned: row => `${roundedAmount(row.earned)} BYC`,
     state: row => row.state,
     description: row => row.description ?? ''
+  })
+}
+
+async function setWeight(named: string, text: string, { output }: CommandOptions): Promise<void> {
+  const { coordinators } = await currentLending()
+  const chosen = findBorrower(coordinators, named)
+  if (!/^[1-9]\d*$/.test(text) || Number(text) > MAX_WEIGHT)
+    throw new NightshiftError('NS_E_USAGE', `a weight is a whole number from 1 to ${MAX_WEIGHT}, not "${text}"`, {
+      remedy: 'raise the weights of the others, or stop lending to this one with "nightshift lend remove"'
+    })
+  const rules = await changeSettings({}, settings => withSetting(settings, ['weights', chosen.peer], Number(text)))
+  const rows = coordinators.map(({ peer, name }) => ({ peer, name, weight: weightOf({ owner: { rules } }, peer) }))
+  const total = rows.reduce((sum, { weight }) => sum + weight, 0)
+  printRows(output, 'coordinators', rows, {
+    coordinator: row => coordinatorLabel(row.peer, row.name),
+    weight: row => String(row.weight),
+    'share while all have work': row => `${Math.round((100 * row.weight) / total)} %`
   })
 }
 

@@ -1,9 +1,10 @@
 import { REOPEN_MS } from '../../market/auction.ts'
+import { MAX_REPORTED_JOBS } from '../../model/job-progress.ts'
 import { imageBytes } from '../../model/machine.ts'
 import { OWNER_CODES, type Reason, reason, type ReasonCode } from '../../model/reasons.ts'
 import { attemptIsLive } from '../../model/states.ts'
 import { type AttemptId, attemptKey, parseAttempt } from '../../model/task.ts'
-import type { Heartbeat, Resume } from '../../protocol/control.ts'
+import type { Heartbeat, HeartbeatAck, Resume } from '../../protocol/control.ts'
 import { type Attempt, transitionAttempt, type CommittedAttempt, type RunningAttempt } from '../attempt.ts'
 import { resumeStateFor } from '../billing/takeover.ts'
 import { chunksAt, type AttemptContext, idOf, type Job } from '../job-state.ts'
@@ -86,12 +87,22 @@ export function onDecline(turn: Turn, worker: string, id: AttemptId | undefined,
 
 /** Renews the worker's live leases and replies with those to drop. */
 export function onHeartbeat(turn: Turn, worker: string, heartbeat: Heartbeat): void {
-  const { adopted, unknown } = renewLeases(turn, worker, heartbeat, false)
+  const { known, adopted, unknown } = renewLeases(turn, worker, heartbeat, false)
   for (const { job, chunk } of adopted) askForReveals(turn, job, chunk)
   const { state } = turn
   const pace = isLargePool(state) && state.ownMachines.has(worker) ? { intervalMs: LARGE_POOL_HEARTBEAT_MS } : {}
   const { sentAtMs } = heartbeat
-  turn.send(worker, { heartbeatAck: { unknown, ttlMs: state.config.leaseTtlMs, sentAtMs, ...pace } })
+  turn.send(worker, {
+    heartbeatAck: { unknown, ttlMs: state.config.leaseTtlMs, sentAtMs, ...pace, ...progressOf(known) }
+  })
+}
+
+/** A worker learns only of the jobs in which it holds a lease. */
+function progressOf(leases: readonly AttemptContext[]): Pick<HeartbeatAck, 'progress'> {
+  if (leases.length === 0) return {}
+  const records = [...new Set(leases.map(({ job }) => job.record))].slice(0, MAX_REPORTED_JOBS)
+  const jobs = records.map(({ id, verified, chunkCount }) => ({ jobId: id, done: verified, total: chunkCount }))
+  return { progress: { jobs } }
 }
 
 /**

@@ -1,5 +1,6 @@
 import { type CoordinatorReputation, newCoordinatorReputation } from '../../verification/coordinator-reputation.ts'
 import { coordinatorPolicy } from '../coordinator-policy.ts'
+import { shareKey, type Weighted } from '../owner/weights.ts'
 import type { Incarnation } from '../../ledger/incarnation.ts'
 import { newPayeeChannel, type PayeeChannel } from '../../ledger/payment-channel.ts'
 import type { EquivocationProof } from '../../ledger/payment-receipt.ts'
@@ -51,6 +52,11 @@ export function paidBy(state: WorkerAccounts, coordinator: string): bigint {
 /** Who is charged for machine time: the coordinator, or its host if it is untrusted. */
 export function chargedFor({ coordinators }: Pick<WorkerAccounts, 'coordinators'>, coordinator: string): string {
   return coordinators.get(coordinator)?.network ?? coordinator
+}
+
+/** The `shareKey` of a coordinator's next task. */
+export function shareKeyFor(state: Weighted & Pick<WorkerAccounts, 'coordinators'>, coordinator: string): string {
+  return shareKey(state, { coordinator, charged: chargedFor(state, coordinator) })
 }
 
 export function newRecord(coordinator: string, self: string): CoordinatorRecord {

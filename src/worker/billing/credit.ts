@@ -8,14 +8,14 @@ import { formatByc } from '../../model/bytechip.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
 import { SHARED_ADDRESS } from '../../protocol/transport.ts'
 import type { FinishedAttempt, WorkerAttempt } from '../attempts.ts'
-import { chargedFor, type Earnings, isNew, paidBy, recordOf } from './accounts.ts'
+import { chargedFor, type Earnings, isNew, paidBy, recordOf, shareKeyFor } from './accounts.ts'
 import { EARNINGS, evictCoordinators, hasPaid, saveRecord } from './coordinator-records.ts'
 import type { WorkerState, WorkerTurn } from '../state.ts'
 import type { Outstanding } from './tally.ts'
 
 /** Pay for a chunk of this coordinator's typical duration. */
 export function expectedPay(state: WorkerState, coordinator: string, agreed: AgreedPay): bigint {
-  return payFor(agreed, state.queue.runMs(chargedFor(state, coordinator)))
+  return payFor(agreed, state.queue.runMs(shareKeyFor(state, coordinator)))
 }
 
 /** A coordinator's debt and credit limit, as applied to one user's jobs. */

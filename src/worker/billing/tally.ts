@@ -8,7 +8,8 @@ import {
   emptyUnsettledTotals,
   type WorkerAttempt
 } from '../attempts.ts'
-import { chargedFor, isNew, recordOf, type WorkerAccounts } from './accounts.ts'
+import { isNew, recordOf, shareKeyFor, type WorkerAccounts } from './accounts.ts'
+import type { Weighted } from '../owner/weights.ts'
 
 /** Totals for one (coordinator, charged host, member). `extraRuns` includes leases. */
 interface Part extends UnsettledTotals {
@@ -25,7 +26,7 @@ interface Part extends UnsettledTotals {
   promised: bigint
 }
 
-interface TallySource extends WorkerAccounts {
+interface TallySource extends WorkerAccounts, Weighted {
   readonly attempts: Attempts
   readonly queue: FairQueue
 }
@@ -75,7 +76,7 @@ export class Tally {
     // an object spread here would dominate the turn's CPU time
     const part: Part = Object.assign(emptyUnsettledTotals(whose), {
       isNew: isNew(this.#state, coordinator),
-      runMs: this.#state.queue.runMs(chargedFor(this.#state, coordinator)),
+      runMs: this.#state.queue.runMs(shareKeyFor(this.#state, coordinator)),
       leases: new Map<string, number>(),
       live: 0,
       queued: 0,

@@ -105,6 +105,7 @@ const EXAMPLES: readonly (readonly [RegExp, string])[] = [
   [/^schedule/, `schedule "weekdays 19-7; weekends 0-24"`],
   [/^traffic/, `traffic '{"gib": 50, "days": 30}'`],
   [/^(coordinators|apps|images)/, `apps.deny '["name*"]'`],
+  [/^weights/, 'weights.PEER-ID 3'],
   [/^price\.script$/, `price.script '["/home/me/price", "--night"]'`]
 ]
 

@@ -86,6 +86,14 @@ export const SAMPLES: readonly Message[] = [
   { decline: { attempt, reason } },
   { heartbeat: { live: [attempt], sentAtMs: 1_800_000_000_000 } },
   { heartbeatAck: { unknown: [attempt], ttlMs: 10_000, sentAtMs: 1_800_000_000_000 } },
+  {
+    heartbeatAck: {
+      unknown: [],
+      ttlMs: 1,
+      sentAtMs: 0,
+      progress: { jobs: [{ jobId: attempt.jobId, done: 1, total: 2 }] }
+    }
+  },
   { recall: { attempt, reason } },
   { commit: { attempt, commitment: hash } },
   { commitAck: { attempt } },
