@@ -1,4 +1,3 @@
-import { coordinatorLabel } from '../../../model/invitation.ts'
 import type { JobOfWork } from '../../../node/work-history.ts'
 import type { WorkerStatus } from '../../../worker/reports.ts'
 import { useApiQuery } from '../../data.ts'
@@ -6,9 +5,10 @@ import { count, duration, moment, shortId } from '../../format.ts'
 import { DataTable } from '../../parts/data-table.tsx'
 import { Panel } from '../../parts/shell.tsx'
 import { MutedText, QueryView } from '../../parts/states.tsx'
+import { labName } from './wording.ts'
 
 /** The latest jobs of which this machine ran chunks. */
-export function WorkHistoryPanel({ status: { coordinatorNames = {} } }: { status: WorkerStatus }) {
+export function WorkHistoryPanel({ status }: { status: WorkerStatus }) {
   const history = useApiQuery<{ jobs: readonly JobOfWork[] }>('/v1/owner/history', 5000)
   return (
     <Panel title="What ran here">
@@ -24,13 +24,15 @@ export function WorkHistoryPanel({ status: { coordinatorNames = {} } }: { status
               columns={[
                 {
                   title: 'App',
-                  show: ({ app, description }) => (description === undefined ? app : `${app}: ${description}`)
+                  show: ({ app, description }) => (
+                    <div className="ran">
+                      {app}
+                      {description !== undefined && <MutedText>{description}</MutedText>}
+                    </div>
+                  )
                 },
-                {
-                  title: 'For',
-                  show: ({ coordinator }) => coordinatorLabel(coordinator, coordinatorNames[coordinator])
-                },
-                { title: 'Job', isExtra: true, show: ({ job }) => shortId(job) },
+                { title: 'For', isExtra: true, show: ({ coordinator }) => labName(status, coordinator) },
+                { title: 'Job', isExtra: true, show: ({ job }) => <span className="moment">{shortId(job)}</span> },
                 { title: 'Chunks', isNumber: true, show: ({ tasks }) => count(tasks) },
                 { title: 'Without result', isNumber: true, isExtra: true, show: ({ failed }) => count(failed) },
                 { title: 'Run time', isNumber: true, show: ({ runMs }) => duration(runMs) },

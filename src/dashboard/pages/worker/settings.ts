@@ -22,8 +22,16 @@ export function useOwnerSettings(): {
   return { answer: useApiQuery<SettingsResponse>(PATH), save }
 }
 
-/** Reads the settings again, as the owner may have changed others since the page was opened. */
 async function save(changed: OwnerSettings, done: string): Promise<void> {
+  await update(() => changed, done)
+}
+
+export async function saveWeight(peer: string, weight: number): Promise<void> {
+  await update(({ weights }) => ({ weights: { ...weights, [peer]: weight } }), 'Weight saved')
+}
+
+/** Reads the settings again, as the owner may have changed others since the page was opened. */
+async function update(change: (settings: OwnerSettings) => OwnerSettings, done: string): Promise<void> {
   const now = await requestApi<SettingsResponse>('GET', PATH).catch(showError)
-  if (now !== undefined) await act('PUT', PATH, done, { ...now.settings, ...changed })
+  if (now !== undefined) await act('PUT', PATH, done, { ...now.settings, ...change(now.settings) })
 }
