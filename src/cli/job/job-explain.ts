@@ -23,6 +23,7 @@ import { reuseLines } from '../../model/reuse.ts'
 import type { MachineView } from '../../coordinator/reports/views.ts'
 import type { Nightshift } from '../../sdk/client/nightshift.ts'
 import { sharedAddressRemedy, sharedAddressText } from '../../model/shared-address.ts'
+import { tabSupportText } from '../../model/tab-support.ts'
 
 interface PlanCommand extends JobOptions, CommandOptions {
   readonly chunks?: number
@@ -62,6 +63,7 @@ function planLines(plan: JobPlan, uploadMs: number): string[] {
   ]
   if (plan.sharedAddress !== undefined)
     lines.push(`  hosts       ${sharedAddressText(plan.sharedAddress)}; ${sharedAddressRemedy(plan.sharedAddress)}`)
+  if (plan.browserTabs !== undefined) lines.push(`  browsers    ${tabSupportText(plan.browserTabs)}`)
   if (workers.matching > 0 || plan.placed)
     lines.push(
       `  executions  ${executions.typical} per chunk with all checks (${executions.low} to ${executions.high})`,

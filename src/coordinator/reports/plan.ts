@@ -31,6 +31,8 @@ import { type PlannedTime, plannedTime } from './time-left.ts'
 import type { ReuseView } from '../../model/reuse.ts'
 import type { SharedAddress } from '../../model/shared-address.ts'
 import { sharedAddressAmong } from './shared-addresses.ts'
+import type { TabSupport } from '../../model/tab-support.ts'
+import { tabSupportOf } from './tab-support.ts'
 
 interface Band<T> {
   readonly low: T
@@ -75,6 +77,8 @@ export interface JobPlan {
   /** workers connected, and those that match */
   readonly workers: { readonly connected: number; readonly matching: number; readonly slots: number }
   readonly sharedAddress?: SharedAddress | undefined
+  /** absent from coordinators of earlier releases */
+  readonly browserTabs?: TabSupport
   /** runs per accepted chunk, including verification */
   readonly executions: Band<number>
   readonly price: {
@@ -138,6 +142,7 @@ export function planOf(state: CoordinatorState, job: Job, chunks: ChunkCount, no
     chunk: { medianMs: workMs(job), p90Ms: p90Ms(job), source, earlierJobs: job.earlier?.jobs ?? 0 },
     workers: { connected: connected.length, matching: matching.length, slots },
     sharedAddress: sharedAddressAmong(matching.map(({ worker }) => worker)),
+    browserTabs: tabSupportOf(state, job, now),
     executions,
     price: priceBand(job, matching, chunks.count, executions, ceiling, isLocal),
     ...(waiting !== undefined || source === 'unknown'

@@ -150,6 +150,7 @@ describe.skipIf(!hasBrowser)('the dashboard', () => {
     await enter(page, 'Drop the input here')
     await (await choosing).setFiles({ name: 'lines.txt', mimeType: 'text/plain', buffer: Buffer.from(LINES) })
     await page.getByText('1 machine can run it').waitFor()
+    await page.getByText(/^Browser tabs can/).waitFor()
     await enter(page, 'Start')
     await page.getByText(/1 of \d+ chunks failed/).waitFor()
     await page.locator('table[aria-label="Chunks"][aria-rowcount="2"]').waitFor()

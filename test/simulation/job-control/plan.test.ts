@@ -42,6 +42,19 @@ function planAfterMeasuredJob(estimate: number): { readonly network: SimulatedNe
 }
 
 describe('a plan', () => {
+  it.each<[Parameters<typeof plan>[1], Parameters<typeof plan>[3], readonly string[]]>([
+    [{}, {}, []],
+    [{ trust: 'verified' }, { platform: 'python-wasm' }, []],
+    [{}, { platform: 'docker', platform_config: { network: 'internet' } }, ['PLATFORM_MISSING']],
+    [{}, { device_requirements: { min_memory: 3, min_disk: 2 } }, ['MEMORY_TOO_SMALL', 'DISK_TOO_SMALL']],
+    [{ isolation: 'namespaces' }, {}, ['ISOLATION_TOO_WEAK']],
+    [{ trust: 'private' }, {}, ['NOT_TRUSTED']],
+    [{}, { determinism: 'none' }, ['NOT_TRUSTED']]
+  ])('says whether browser tabs can run a job with %j and an app with %j', (config, manifest, codes) => {
+    const { browserTabs } = plan(networkOf({}), config, 10, manifest)
+    expect(browserTabs).toMatchObject({ canRun: codes.length === 0, reasons: codes.map(code => ({ code })) })
+  })
+
   it('prices a job from live offers without side effects', () => {
     const network = networkOf({
       w1: { taskMs: 100 },

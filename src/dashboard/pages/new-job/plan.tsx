@@ -7,6 +7,7 @@ import { QueryView, MutedText, sentence } from '../../parts/states.tsx'
 import { byc, count, countOf, duration } from '../../format.ts'
 import { reuseLines } from '../../../model/reuse.ts'
 import { sharedAddressText } from '../../../model/shared-address.ts'
+import { tabSupportText } from '../../../model/tab-support.ts'
 
 const DEBOUNCE_MS = 500
 
@@ -30,7 +31,7 @@ export function PlanOf({ body, hasData }: { body: object; hasData: boolean }) {
     return <MutedText>Add data to see the estimated time and cost.</MutedText>
   return (
     <QueryView of={plan}>
-      {({ placed, missing, chunks, eta, price, workers, chunk, reuse, sharedAddress }) => (
+      {({ placed, missing, chunks, eta, price, workers, chunk, reuse, sharedAddress, browserTabs }) => (
         <>
           <div className="figures">
             <StatTile name="Chunks">{count(chunks.count)}</StatTile>
@@ -46,6 +47,7 @@ export function PlanOf({ body, hasData }: { body: object; hasData: boolean }) {
                 ? 'No machine can run it now.'
                 : `${sentence(missing.reason.text)} ${sentence(missing.remedy)}`}
           </MutedText>
+          {browserTabs !== undefined && <MutedText>{sentence(tabSupportText(browserTabs))}</MutedText>}
         </>
       )}
     </QueryView>
