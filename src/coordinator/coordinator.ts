@@ -104,7 +104,7 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       onPredecessors(turn, findJob(state, event.jobId), event.readiness)
       break
     case 'input-fetched':
-      onInputFetched(turn, findJob(state, event.jobId), event.files)
+      onInputFetched(turn, findJob(state, event.jobId), event)
       break
     case 'chunks':
       addChunks(turn, findJob(state, event.jobId), event)
@@ -116,7 +116,7 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       startRunning(turn, findJob(state, event.jobId), event)
       break
     case 'chunk-ingested':
-      onChunkIngested(turn, findJob(state, event.jobId), event.index, event.sha256)
+      onChunkIngested(turn, findJob(state, event.jobId), event)
       break
     case 'source-hashed':
       onSourceHashed(turn, findJob(state, event.jobId), event.files)

@@ -1,6 +1,7 @@
 import type { EntryPosition } from '../ledger/journal-entry.ts'
 import type { MachineTools } from '../model/machine-tools.ts'
 import type { Verdict } from '../model/block.ts'
+import type { DirectView } from '../model/direct.ts'
 import type { FileRef } from '../model/files.ts'
 import type { Assembly, JobError, JobSettings } from '../model/job.ts'
 import type { ChunkRef } from '../model/pending-hash.ts'
@@ -30,8 +31,7 @@ export type CoordinatorEvent =
   | { readonly kind: 'submit'; readonly record: JobRecord }
   /** news of the predecessors of a waiting job */
   | { readonly kind: 'predecessors'; readonly jobId: string; readonly readiness: Readiness }
-  /** the input was downloaded from the job's data source */
-  | { readonly kind: 'input-fetched'; readonly jobId: string; readonly files: readonly FileRef[] }
+  | ({ readonly kind: 'input-fetched'; readonly jobId: string } & FetchedInput)
   | {
       readonly kind: 'chunks'
       readonly jobId: string
@@ -53,7 +53,7 @@ export type CoordinatorEvent =
     }
   /** results of an earlier job for some of those chunks; comes before `partitioned` */
   | { readonly kind: 'reused'; readonly jobId: string; readonly run: number; readonly results: readonly ReusedResult[] }
-  | { readonly kind: 'chunk-ingested'; readonly jobId: string; readonly index: number; readonly sha256: string }
+  | ChunkIngested
   | { readonly kind: 'source-hashed'; readonly jobId: string; readonly files: readonly FileRef[] }
   | { readonly kind: 'step-failed'; readonly jobId: string; readonly error: JobError }
   | { readonly kind: 'reference-done'; readonly attempt: AttemptId; readonly outcome: ReferenceOutcome }
@@ -108,6 +108,23 @@ export type CoordinatorEvent =
   | { readonly kind: 'checkpoint' }
   /** the archive has all ledger entries up to this one */
   | { readonly kind: 'archived'; readonly upTo: EntryPosition }
+
+/** The input of a job's data source, downloaded or only listed. */
+export interface FetchedInput {
+  readonly files: readonly FileRef[]
+  readonly direct?: DirectView
+  /** see `JobRecord.dataPathNotice` */
+  readonly notice?: string
+}
+
+export interface ChunkIngested {
+  readonly kind: 'chunk-ingested'
+  readonly jobId: string
+  readonly index: number
+  readonly sha256: string
+  /** a retry may find an object changed since it was listed */
+  readonly size?: number
+}
 
 export interface ReusedResult extends Required<Pick<Chunk, 'index' | 'value' | 'risk' | 'reused'>> {
   readonly files: readonly FileRef[]

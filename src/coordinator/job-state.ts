@@ -17,6 +17,7 @@ import type { Policy } from '../verification/worker-reputation.ts'
 import { type Attempt, isPaid } from './attempt.ts'
 import type { Award, Awards } from './awards.ts'
 import type { RunningHolds } from './running-holds.ts'
+import type { DirectView } from '../model/direct.ts'
 import type { CoverageKind } from '../model/coverage.ts'
 import type { AcceptedDifference, CompareRule, Difference, Dispute } from '../model/comparison.ts'
 import type { Samples } from '../verification/sample-bound.ts'
@@ -221,6 +222,10 @@ export interface JobRecord {
   error?: JobError
   partitionerWarnings?: readonly string[]
   assemblerWarnings?: readonly string[]
+  /** its data stays in its buckets; see io/buckets/ */
+  direct?: DirectView
+  /** why it is direct although that was not asked for, or the reverse */
+  dataPathNotice?: string
 
   // money, in units
   /** set aside for the job */

@@ -1,5 +1,4 @@
 import { NightshiftError } from '../model/errors.ts'
-import type { FileRef } from '../model/files.ts'
 import { LIMITS } from '../model/limits.ts'
 import { type ChunkRef, hasProvisionalKey } from '../model/pending-hash.ts'
 import { predecessorPending, type Readiness } from '../model/pipeline.ts'
@@ -7,7 +6,7 @@ import { Median } from '../util/median.ts'
 import { policyOf } from '../verification/worker-reputation.ts'
 import { attemptsIn } from './attempt.ts'
 import { reviewEarlyFailure } from './verification/pipeline/early-failure.ts'
-import type { CoordinatorEvent } from './events.ts'
+import type { CoordinatorEvent, FetchedInput } from './events.ts'
 import { continueIngest } from './ingest.ts'
 import { appTerms } from './job-app.ts'
 import { abortJob, failJob, setState } from './job-end.ts'
@@ -90,9 +89,11 @@ export function onPredecessors(turn: Turn, job: Job, { waiting, error }: Readine
   }
 }
 
-export function onInputFetched(turn: Turn, job: Job, files: readonly FileRef[]): void {
+export function onInputFetched(turn: Turn, job: Job, { files, direct, notice }: FetchedInput): void {
   const { record } = job
   if (record.state !== 'SUBMITTED') return
+  if (direct !== undefined) record.direct = direct
+  if (notice !== undefined) record.dataPathNotice = notice
   record.spec = { ...record.spec, source: files }
   turn.write(JOB_SPECS.put(record.id, record.spec))
   startJob(turn, job)

@@ -1,6 +1,6 @@
 import { type Codec, withBigints } from '../kernel/collection.ts'
 import { stored } from '../kernel/stored.ts'
-import type { Block, ByteRange, JobOutputFile } from '../model/block.ts'
+import type { Block, ByteRange, DataLocation, JobOutputFile } from '../model/block.ts'
 import type { FileRef } from '../model/files.ts'
 import type { JobSpec } from '../model/job.ts'
 import type { BlobRef } from '../model/services.ts'
@@ -45,6 +45,30 @@ export const PARTIAL_OUTPUTS = stored('partial').collection<readonly FileRef[]>(
 
 /** a built-in partitioner's cut points, for the assembler; by job */
 export const CUTS = stored('cuts').collection<unknown>()
+
+/** Consecutive input files in their bucket. One without a key is stored here. */
+export interface ListingPage {
+  readonly location: DataLocation
+  readonly objects: { readonly key?: string; readonly size?: number; readonly version?: string }[]
+}
+/** by job and offset */
+export const LISTINGS = stored('listing').collection<ListingPage>()
+/** the results of a direct job in its destination, by job and hash */
+export const STAGED = stored('staged').collection<{
+  readonly key: string
+  readonly size: number
+  readonly version?: string
+  /** its final key, while the staging key is kept for a retry of failed chunks */
+  readonly delivered?: { readonly key: string; readonly version?: string }
+}>()
+/** destinations that may have staging keys, by job; an entry outlasts its job until they are deleted */
+export const STAGING_AREAS = stored('staging-area').collection<{
+  readonly user: string
+  readonly location: DataLocation
+  /** since when the keys are not needed */
+  readonly dueAt?: number
+  readonly isSwept?: true
+}>()
 
 /** removal times by job id. Ids are never reused, because workers identify payments by them */
 export const REMOVED = stored('removed').collection<number>()

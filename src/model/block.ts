@@ -344,6 +344,8 @@ export interface JobOutputFile extends FileRef {
 export interface OutputSink {
   /** Writes one output file. Rejects a path outside of the output, and a second file with the same path. */
   write: (path: string, data: AsyncIterable<Uint8Array>, mode?: OutputMode) => Promise<void>
+  /** Makes a result an output file without reading it, where the sink can. */
+  link?: (path: string, file: FileRef) => Promise<void>
 }
 
 /** Joins results to the output of a job, in constant memory. */

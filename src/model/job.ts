@@ -10,6 +10,7 @@ import type { JobState } from './states.ts'
 import type { LostTime } from './lost-time.ts'
 import type { CHANGEABLE_SETTINGS, HistoryEntry } from './job-history.ts'
 import type { ReuseView } from './reuse.ts'
+import type { DirectView } from './direct.ts'
 import type { Coverage } from './coverage.ts'
 import { type AcceptedDifference, CompareRulesSchema, type Dispute, Tolerance } from './comparison.ts'
 
@@ -47,6 +48,8 @@ const JobConfigSchema = Type.Object(
     allowWasm: Type.Boolean({ default: false }),
     /** deliver what succeeded when some chunks failed */
     allowPartial: Type.Boolean({ default: false }),
+    /** leave the data in its buckets; default: only if the input does not fit on the coordinator's disk */
+    direct: Type.Optional(Type.Boolean()),
     /** maximum total cost; unused funds are refunded */
     budget: Type.Optional(Type.String({ pattern: BYC_PATTERN.source })),
     /** maximum cost of one chunk */
@@ -256,6 +259,8 @@ export interface JobView {
   /** the one of them whose output is its input */
   readonly inputFrom?: string
   readonly reuse?: ReuseView
+  /** its data stays in its buckets; `writers` are the workers that may write to the destination */
+  readonly direct?: DirectView
   readonly error?: JobError
   readonly createdAt: number
   readonly endedAt?: number

@@ -160,6 +160,8 @@ const fields = {
   /** caps for the transfer of inputs, apps, images and results, megabits per second; null: none */
   downloadMbit: Megabits,
   uploadMbit: Megabits,
+  /** read inputs from buckets and write results to them, with requests that the coordinator has signed */
+  buckets: Type.Boolean(),
   /** disk quota for content, images and results; no task fits in less than the minimum */
   diskGib: Type.Number({ minimum: 0.1, maximum: 1_000_000 }),
   /** GPUs are lent never, while the machine is idle, or always */
@@ -222,6 +224,7 @@ const DESKTOP: OwnerRules = {
   pauseAbove: 75,
   onBattery: 'pause',
   keepAwake: true,
+  buckets: true,
   schedule: null,
   traffic: null,
   downloadMbit: null,

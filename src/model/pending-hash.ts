@@ -11,9 +11,12 @@ const PROVISIONAL_SUFFIX = '6e6f742d7965742d612d736861323536'
 /** The key under which a lent file is stored and named in a job until it has been hashed. */
 export const provisionalKey = (uuid: string): string => uuid.replaceAll('-', '') + PROVISIONAL_SUFFIX
 
+/** The key of every input file that is only known from the listing of its bucket. */
+export const LISTED_KEY = provisionalKey('0'.repeat(32))
+
 export const hasProvisionalKey = ({ sha256 }: Pick<BlobRef, 'sha256'>): boolean => sha256.endsWith(PROVISIONAL_SUFFIX)
 
-/** Where a scan found the bytes of a chunk. */
+/** Where a scan found the bytes of a chunk. A listed object has no parts, and the checksum of its version. */
 export interface ChunkOrigin {
   /** index into the job's source files */
   readonly file: number

@@ -104,7 +104,9 @@ export interface TransportOptions extends ReachOptions {
   readonly commands?: CommandServer
   /** tells own workers where to fetch content; default: the protocol is not offered */
   readonly tracker?: TrackerServer
-  /** content that a tracker has granted to another worker; default none */
+  /** serves signed requests to buckets; default: the protocols are not offered */
+  readonly buckets?: { readonly serve: (node: NetworkNode) => Promise<void> }
+  /** content that a peer may fetch apart from the store; default none */
   readonly granted?: FindGranted
 }
 
@@ -313,6 +315,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     if (options.secretsFor !== undefined) await serveSecrets(node, options.secretsFor, log)
     if (options.commands !== undefined) await serveCommands(node, options.commands)
     if (options.tracker !== undefined) await serveTracker(node, options.tracker)
+    await options.buckets?.serve(node)
     if (role === 'worker') await followAddresses({ node, dataDir: options.dataDir, isFollowed, onUpdate: follow, log })
     if (role === 'worker') await duplicates.serve()
     await punching.start()

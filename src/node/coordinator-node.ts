@@ -5,6 +5,7 @@ import { finishCoordinatorTurn, handleCoordinatorEvent } from '../coordinator/co
 import type { CoordinatorEvent } from '../coordinator/events.ts'
 import type { LoadExtension } from '../coordinator/extension.ts'
 import { BlockRegistry } from '../coordinator/io/block-registry.ts'
+import { grantInput, windowedInput } from '../coordinator/io/buckets/direct-input.ts'
 import { imageBlobStore, jobsWithInput } from '../coordinator/io/content/job-content.ts'
 import { JobContentLocks } from '../coordinator/io/content/job-locks.ts'
 import { contentOfLeases, secretsOfLeases } from '../coordinator/io/content/served-content.ts'
@@ -16,6 +17,7 @@ import { JobListeners } from '../coordinator/io/job-logs.ts'
 import { RevealInbox } from '../coordinator/io/reveal-inbox.ts'
 import { StepProgress } from '../coordinator/io/step-progress.ts'
 import { Turn } from '../coordinator/turn.ts'
+import { TransferDelegate } from '../network/signed-transfers.ts'
 import { RouterAddresses } from '../network/router-addresses.ts'
 import { DiskReserve } from '../fs/disk-reserve.ts'
 import { errorView } from '../model/errors.ts'
@@ -73,6 +75,7 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
     const { opened, identity, closing, failed } = data
     const later: Later = {
       transport: () => transport,
+      io: () => io,
       loop: () => loop,
       receiver: () => receiver,
       commands: Promise.withResolvers()
@@ -80,7 +83,7 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
     const storage = await openStorage(data, later)
     // peers can connect from here on, so do not await anything until the event loop exists
     const transport: Transport = opened.add('network', await openTransport(transportOptions(data, storage, later)))
-    const io = ioOf(data, storage, later)
+    const io: CoordinatorIo = ioOf(data, storage, later)
     const receiver: RevealInbox = new RevealInbox(io)
     const loop: CoordinatorLoop = startLoop(data, io)
     storage.blobs.copyParts()
@@ -105,6 +108,7 @@ type Storage = Awaited<ReturnType<typeof openStorage>>
 /** How a component reaches those that start after it. */
 interface Later {
   readonly transport: () => Transport
+  readonly io: () => CoordinatorIo
   readonly loop: () => CoordinatorLoop
   readonly receiver: () => RevealInbox
   /** jobs resume before the command service is open */
@@ -147,10 +151,15 @@ async function openStorage({ options, opened, state, database, stored }: Coordin
   opened.add('connections', parts.connections)
   const secrets: CoordinatorIo['secrets'] = async (user, ids) => await parts.secrets.variables(user, ids)
   const archive = await openJournalArchive(archiveDirs(dataDir), message => log.warn({}, message))
-  return { store, blobs, routers, serviceOptions, parts, secrets, archive }
+  const transfers = new TransferDelegate(log, async (worker, sha256) => await grantInput(later.io(), worker, sha256))
+  return { store, blobs, routers, serviceOptions, parts, secrets, archive, transfers }
 }
 
-function transportOptions(data: CoordinatorData, { blobs, secrets }: Storage, later: Later): TransportOptions {
+function transportOptions(
+  data: CoordinatorData,
+  { blobs, secrets, transfers }: Storage,
+  later: Later
+): TransportOptions {
   const { options, opened, state } = data
   const { log } = options
   const post = (event: CoordinatorEvent): void => later.loop().post(event)
@@ -174,13 +183,20 @@ function transportOptions(data: CoordinatorData, { blobs, secrets }: Storage, la
       (state.reputations.get(peer)?.passes ?? 0) > 0,
     isHeldUp: () => later.loop().isHeldUp,
     authorize,
+    granted: (peer, sha256) => windowedInput(later.io(), peer, sha256),
+    buckets: transfers,
     tracker,
     joins: () => later.service?.joinTokens,
     secretsFor: secretsOfLeases(state, { clock: systemClock, secrets }),
     events: {
-      onPeerUp: (peer, hello, network) =>
-        post({ kind: 'peer-up', peer, role: hello.role, ...(network === undefined ? {} : { network }) }),
-      onPeerDown: peer => post({ kind: 'peer-down', peer }),
+      onPeerUp: (peer, hello, network) => {
+        transfers.setCapable(peer, hello.signedRequests === true)
+        post({ kind: 'peer-up', peer, role: hello.role, ...(network === undefined ? {} : { network }) })
+      },
+      onPeerDown: peer => {
+        transfers.setCapable(peer, false)
+        post({ kind: 'peer-down', peer })
+      },
       onFrame: async frame => {
         later.receiver().receive(frame)
         await later.loop().waitForCapacity(frame.bytes)
@@ -189,7 +205,8 @@ function transportOptions(data: CoordinatorData, { blobs, secrets }: Storage, la
   }
 }
 
-function ioOf(data: CoordinatorData, { store, blobs, archive, parts, secrets }: Storage, later: Later): CoordinatorIo {
+function ioOf(data: CoordinatorData, storage: Storage, later: Later): CoordinatorIo {
+  const { store, blobs, archive, parts, secrets, transfers } = storage
   const { options, state, containers, executors, caches, memoryMiB, logs } = data
   const { dataDir, log, containers: containerOptions = NO_CONTAINERS } = options
   const transport = later.transport()
@@ -216,6 +233,7 @@ function ioOf(data: CoordinatorData, { store, blobs, archive, parts, secrets }: 
     archive,
     blobs,
     transport: { ...transport, fetch: withColocatedFetch(transport.fetch, blobs, options.beside ?? []) },
+    transfers,
     executors,
     caches,
     unsandboxedForOwner: options.allowProcessIsolation !== true,

@@ -5,6 +5,7 @@ import type { OpenBlobStore } from '../storage/blob-store.ts'
 import { coordinatorPolicy } from '../worker/coordinator-policy.ts'
 import { boundsOf } from '../worker/leases.ts'
 import type { WorkerState } from '../worker/state.ts'
+import type { BucketTransfers } from './bucket-transfers.ts'
 import { withColocatedFetch } from './colocated-fetch.ts'
 import type { ColocatedNode } from './own-cluster.ts'
 import { type SharedBlobOptions, SharedBlobs } from '../network/peer-content/shared-blobs.ts'
@@ -14,16 +15,19 @@ interface FetcherParts extends Pick<SharedBlobOptions, 'peers' | 'locks' | 'onUn
   readonly transport: Transport
   readonly blobs: OpenBlobStore
   readonly meter: BandwidthMeter
+  readonly buckets: Pick<BucketTransfers, 'fetch'>
 }
 
-/** Gets the content of a worker's tasks: by hard link on the coordinator's machine, from peers, or by download. */
+/** Gets the content of a worker's tasks: by hard link, from peers, from a bucket, or from the coordinator. */
 export function taskFetcher(parts: FetcherParts, colocated: readonly ColocatedNode[] = []): SharedBlobs {
-  const { state, transport, blobs, meter } = parts
+  const { state, transport, blobs, meter, buckets } = parts
   const fetch = withColocatedFetch(transport.fetch, blobs, colocated)
   return new SharedBlobs({
     ...parts,
     fromCoordinator: async (peer, ref, into, signal) => {
-      await meter.measure(ref.size, async () => await fetch(peer, ref, into, signal))
+      await meter.measure(ref.size, async () => {
+        if (!(await buckets.fetch(peer, ref, into, signal))) await fetch(peer, ref, into, signal)
+      })
     },
     isShared: (coordinator, sha256) =>
       coordinatorPolicy(state, coordinator).hasOwnerAccess &&

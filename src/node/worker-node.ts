@@ -23,6 +23,7 @@ import { type LoadWorkerExtension, type WorkerEvent, WorkerTurn, type TaskResult
 import { TaskRunner } from '../worker/task-runner.ts'
 import { finishWorkerTurn, handleWorkerEvent } from '../worker/worker.ts'
 import { CommandWorker } from '../commands/worker/command-worker.ts'
+import { BucketTransfers } from './bucket-transfers.ts'
 import { watchStopWarning } from './ephemeral/stop-warning.ts'
 import { EventLoop } from './event-loop.ts'
 import { LendingUpdates } from './lending-updates.ts'
@@ -101,17 +102,30 @@ async function openShared(data: WorkerData, { caches, platforms, post, transport
   const commands = await CommandWorker.open({ dataDir, isolation, state, admission, gpus, peers, log, beforeResult })
   opened.add('commands', commands)
   const inbox = new LeaseInbox({ state, blobs, locks, given, log, post })
-  return { caches, platforms, post, given, locks, meter, admission, peers, beforeResult, commands, inbox }
+  const buckets = new BucketTransfers({
+    blobs,
+    log,
+    isOwn: peer => coordinatorPolicy(state, peer).hasOwnerAccess,
+    isAllowed: () => state.owner.rules?.buckets !== false && !hasNoTrafficLeft(state),
+    takesWork: () => state.owner.allowance.takesWork,
+    isRevealedTo: (peer, sha256) => state.attempts.isRevealedTo(peer, sha256),
+    routers: () => transport().seenAt()
+  })
+  opened.add('bucket transfers', buckets)
+  return { buckets, caches, platforms, post, given, locks, meter, admission, peers, beforeResult, commands, inbox }
 }
 
 function transportOptions(
   { options, state, blobs }: WorkerData,
-  { commands, peers, inbox, post }: Shared,
+  { commands, peers, inbox, post, buckets }: Shared,
   loop: () => WorkerLoop
 ): TransportOptions {
   const isOwn = (peer: string): boolean => state.config.own?.has(peer) === true
+  const base = baseTransportOptions('worker', options)
   return {
-    ...baseTransportOptions('worker', options),
+    ...base,
+    hello: () => ({ ...base.hello(), signedRequests: true }),
+    buckets,
     blobs,
     commands,
     granted: peers.granted,
@@ -130,6 +144,7 @@ function transportOptions(
       },
       onPeerDown: peer => post({ kind: 'peer-down', peer }),
       onFrame: async frame => {
+        buckets.noteLeases(frame)
         inbox.receive(frame)
         await loop().waitForCapacity(frame.bytes)
       }
@@ -139,10 +154,10 @@ function transportOptions(
 
 /** Starts what runs the chunks of partitioned jobs. */
 function startTasks({ options, opened, state, blobs, slots }: WorkerData, shared: Shared, transport: Transport) {
-  const { platforms, post, locks, meter, admission, peers, beforeResult } = shared
+  const { platforms, post, locks, meter, admission, peers, beforeResult, buckets } = shared
   const hook = options.hook?.(slots) ?? {}
   const onUnused = (content: readonly string[]): void => post({ kind: 'unused', content })
-  const fetcher = taskFetcher({ state, transport, peers, blobs, locks, meter, onUnused }, options.beside)
+  const fetcher = taskFetcher({ state, transport, buckets, peers, blobs, locks, meter, onUnused }, options.beside)
   opened.add('shared blobs', fetcher)
   const common = { blobs, locks, admission, executors: platforms.executors, hook, log: options.log }
   const runner = new TaskRunner({

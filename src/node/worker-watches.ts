@@ -27,6 +27,7 @@ interface Watched {
   readonly transport: Transport
   readonly caches: UserCaches
   readonly meter: BandwidthMeter
+  readonly buckets: { readonly trafficBytes: number }
   readonly runner: TaskRunner
 }
 
@@ -44,7 +45,7 @@ async function watchOwner({ options, opened, settings }: WorkerData, watched: Wa
   const watch = await OwnerWatch.start({
     dataDir: options.dataDir,
     settings,
-    traffic: () => transport.traffic() + containers.trafficBytes,
+    traffic: () => transport.traffic() + containers.trafficBytes + watched.buckets.trafficBytes,
     containersBytes: () => containers.diskBytes + caches.bytes,
     containersCpuMs: () => containers.cpuMs,
     log: options.log,

@@ -46,7 +46,8 @@ export function withReusedJob(jobs: JobAccess, list: JobList, user: User, wanted
     if (hasInput && kind === 'partitioner' && blocks[kind] === 'code') delete inherited['tree']
     return { ...inherited, ...wanted.params?.[kind] }
   }
-  const { config } = specWithSettings(spec, wanted.config ?? {})
+  const { direct, ...rest } = specWithSettings(spec, wanted.config ?? {}).config
+  const config = { ...rest, ...(direct !== undefined && wanted.dataDestination !== undefined && { direct }) }
   const added = pick(config, ['compare', 'distrust'])
   // a number of replicas would override the confidence that is asked for now
   const { replicas: _, ...adaptive } = config

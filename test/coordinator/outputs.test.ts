@@ -36,10 +36,10 @@ it('rejects output with too many directories', async () => {
 it('loads one long result list per user at a time without blocking short ones', async () => {
   const file = await bench.put('')
   let reading = 0
-  vi.spyOn(bench.io.blobs, 'open').mockImplementation(async function* () {
+  vi.spyOn(bench.io.blobs, 'size').mockImplementation(async () => {
     reading++
     await vi.waitUntil(() => stop.signal.aborted, { interval: 5 })
-    yield new Uint8Array()
+    return undefined
   })
   const stop = new AbortController()
   const steps: Promise<unknown>[] = []

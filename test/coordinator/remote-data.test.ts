@@ -1,7 +1,8 @@
 import { Readable } from 'node:stream'
 import { setTimeout as delay } from 'node:timers/promises'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { deliverOutputs, fetchInput } from '../../src/coordinator/io/remote-data.ts'
+import { deliverOutputs } from '../../src/coordinator/io/deliver.ts'
+import { fetchInput } from '../../src/coordinator/io/fetch-input.ts'
 import { OUTPUTS } from '../../src/coordinator/tables.ts'
 import { type Bucket, bucketStore } from '../../src/data/sources/bucket.ts'
 import type { RemoteStore } from '../../src/data/sources/store-types.ts'
@@ -123,7 +124,7 @@ async function fetchedPaths(...paths: readonly string[]): Promise<readonly strin
   const list: RemoteStore['list'] = async () =>
     paths.map(path => ({ path, open: () => Readable.from([Buffer.from(path)]) }))
   const openPlace = async () => ({ name: 'the place', store: { list } as RemoteStore })
-  const files = await fetchInput({ ...bench.io, openPlace }, job, new AbortController().signal)
+  const { files } = await fetchInput({ ...bench.io, openPlace }, job, new AbortController().signal)
   return files.map(({ path }) => path)
 }
 

@@ -4,6 +4,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import type { NodeService } from '../../node/node-service.ts'
 import { streams, type Routes } from './common-schemas.ts'
 import { uploadAbortSignal, streamRequestBodies } from '../server.ts'
+import { skipBytes } from '../../util/skip-bytes.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { provisionalKey } from '../../model/pending-hash.ts'
 
@@ -81,13 +82,17 @@ export function contentRoutes(server: Routes, { coordinator: { content }, rights
       }
     },
     async ({ user, params: { sha256 }, headers }, reply) => {
-      const stored = (await rights.has(user, sha256)) ? await content.size(sha256) : undefined
+      const isAllowed = await rights.has(user, sha256)
+      const stored = isAllowed ? await content.size(sha256) : undefined
+      const direct = isAllowed && stored === undefined ? await content.findDirect(user.id, sha256) : undefined
       // Command jobs are the owner's, so only administrators see them.
-      const isCommitted = stored === undefined && user.role === 'admin'
+      const isCommitted = (stored ?? direct) === undefined && user.role === 'admin'
       const committed = isCommitted ? await commands.history.results.byHash(sha256) : undefined
-      const size = stored ?? committed?.size
+      const size = stored ?? direct?.size ?? committed?.size
       if (size === undefined) throw new NightshiftError('NS_E_BLOB_MISSING', `there is no content ${sha256}`)
       const start = startOf(headers.range, size)
+      // read whole, since only its hash shows that the bucket still has the right bytes
+      const elsewhere = direct === undefined ? committed?.read(start) : skipBytes(direct.read(), start)
       return await reply
         .status(start > 0 ? 206 : 200)
         .headers({
@@ -95,9 +100,7 @@ export function contentRoutes(server: Routes, { coordinator: { content }, rights
           'content-length': size - start,
           ...(start > 0 ? { 'content-range': `bytes ${start}-${size - 1}/${size}` } : {})
         })
-        .send(
-          Readable.from(committed?.read(start) ?? content.read(sha256, { start, end: size }), { objectMode: false })
-        )
+        .send(Readable.from(elsewhere ?? content.read(sha256, { start, end: size }), { objectMode: false }))
     }
   )
 }

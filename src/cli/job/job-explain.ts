@@ -74,12 +74,22 @@ function planLines(plan: JobPlan, uploadMs: number): string[] {
         (price.withinBudget ? '' : ': NOT ENOUGH for the typical price, raise --budget')
     )
   if (plan.placed) lines.push(`  time        ${totalTimeText(plan, uploadMs)}`)
+  if (plan.egress !== undefined) lines.push(...egressLines(plan.egress))
   if (missing === undefined) return lines
   lines.push(`  why         ${reasonText(missing.reason)}`)
   if (missing.lacks.length > 0)
     lines.push(`  missing     of ${workers.connected} connected, ${reasonTexts(missing.lacks)}`)
   lines.push(`  what to do  ${missing.remedy}`)
   return lines
+}
+
+function egressLines({ isDirect, inputBytes, bytes, refusal }: NonNullable<JobPlan['egress']>): string[] {
+  const range = bytes.low === bytes.high ? '' : ` (${formatBytes(bytes.low)} to ${formatBytes(bytes.high)})`
+  return [
+    `  egress      about ${formatBytes(bytes.typical)}${range}, for ${formatBytes(inputBytes)} of input` +
+      (isDirect ? '; it runs as with --direct' : ''),
+    ...(refusal === undefined ? [] : [`  disk        ${refusal.message}; ${refusal.remedy ?? ''}`])
+  ]
 }
 
 function chunkTime({ source, medianMs, p90Ms, earlierJobs }: JobPlan['chunk']): string {

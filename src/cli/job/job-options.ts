@@ -54,6 +54,8 @@ export function withJobOptions(command: Command): Command {
     )
     .option('--allow-wasm', 'allow python-wasm for blocks on a stock python image')
     .option('--allow-partial', 'deliver partial results if some chunks fail')
+    .option('--direct', "leave the data in its buckets; default: if the input exceeds the coordinator's disk")
+    .option('--no-direct', 'never write staging keys to the destination')
 }
 
 /** Separate from the others, because `cluster chaos` has a seed of its own and no earlier job. */

@@ -60,6 +60,7 @@ export function define(job: Command, run: Run): void {
   withReuse(
     withJobOptions(command('plan', 'estimate cost and time from live offers; exit code 5 if the job cannot be placed'))
   )
+    .option('--out <address>', 'the destination, which --direct needs')
     .option(
       '--chunks <n>',
       'chunk count to assume for a custom partitioner, which a plan does not run',

@@ -3,6 +3,7 @@ import { formatByc } from '../../model/bytechip.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import type { JobError } from '../../model/job.ts'
+import { awaitsIngest } from '../../model/pending-hash.ts'
 import type { BlobRef } from '../../model/services.ts'
 import { CHUNK_STEPS } from '../../model/states.ts'
 import type { Limits } from '../../model/task.ts'
@@ -60,12 +61,13 @@ export async function viewChunk(io: CoordinatorIo, record: JobRecord, index: num
   // content released by a finished job may still be stored for another user's job
   const isTheirs = io.hasAllContent(record.user) || (await isContentOf(io, record.user, chunk.input.sha256))
   const { sha256, size } = chunk.input
+  const isInBucket = record.direct !== undefined && !awaitsIngest(chunk.input)
   return {
     jobId: id,
     chunk: index,
     state: chunk.state,
     app: `${name}@${version}`,
-    input: { sha256, size, isHere: isTheirs && (await io.blobs.has(sha256)) },
+    input: { sha256, size, isHere: isTheirs && (isInBucket || (await io.blobs.has(sha256))) },
     environment: chunkEnvironment({ ...record, spec }, index, sha256),
     timeoutMs: appLimits(spec).wallMs,
     allowWasm: spec.config.allowWasm,

@@ -1,4 +1,5 @@
 import type { BlobRef } from '../../model/services.ts'
+import { findDirectInput, findDirectResult, type FoundFile } from '../io/buckets/job-data.ts'
 import type { CoordinatorIo } from '../io/coordinator-io.ts'
 import { isContentOf, recordUpload } from '../io/content/user-content.ts'
 
@@ -55,6 +56,25 @@ export class ContentAccess {
 
   async size(sha256: string): Promise<number | undefined> {
     return await this.#io.blobs.size(sha256)
+  }
+
+  /**
+   * Finds content of the user's direct jobs that is not stored here.
+   * @throws NS_E_BLOB_MISSING if its bucket no longer has it
+   */
+  async findDirect(user: string, sha256: string): Promise<FoundFile | undefined> {
+    const io = this.#io
+    const jobs = [...io.state.jobs.values()]
+      .filter(({ record }) => record.direct !== undefined && (record.user === user || io.hasAllContent(user)))
+      .sort((a, b) => b.record.createdAt - a.record.createdAt)
+    const failures: unknown[] = []
+    for (const find of [findDirectResult, findDirectInput])
+      for (const job of jobs) {
+        const found = await find(io, job, sha256).catch((error: unknown) => void failures.push(error))
+        if (found !== undefined) return found
+      }
+    if (failures.length > 0) throw failures[0]
+    return undefined
   }
 
   read(sha256: string, range?: { readonly start: number; readonly end: number }): AsyncIterable<Uint8Array> {

@@ -7,6 +7,8 @@ import type { BlobRef } from '../../model/services.ts'
 import type { CoordinatorIo } from '../io/coordinator-io.ts'
 import type { PartialResult } from '../../model/partial-result.ts'
 import { partialResult } from '../io/partial-result.ts'
+import { findDirectResult, readResult } from '../io/buckets/job-data.ts'
+import type { Job } from '../job-state.ts'
 import { findJob } from '../jobs.ts'
 
 export interface Download {
@@ -35,21 +37,24 @@ interface StoredJobs {
   readonly receipt: (id: string) => Promise<BlobRef>
 }
 
-/** The files of partitioned jobs, which are in the blob store. */
+/** The files of partitioned jobs, which are in the blob store or, for a direct job, in its bucket. */
 export function storedFiles(io: CoordinatorIo, jobs: StoredJobs): JobFiles {
-  function* entriesOf(files: readonly JobOutputFile[]): Generator<ArchiveEntry> {
+  function* entriesOf(job: Job, files: readonly JobOutputFile[]): Generator<ArchiveEntry> {
     for (const { path, size, sha256, isExecutable } of files)
-      yield { path: defuseGitPath(path), size, isExecutable, open: () => io.blobs.open(sha256) }
+      yield { path: defuseGitPath(path), size, isExecutable, open: () => readResult(io, job, sha256) }
   }
   return {
     list: async id => async () => await jobs.grantOutputs(id),
-    archive: async id => async () => entriesOf(await jobs.outputs(id)),
+    archive: async id => async () => entriesOf(findJob(io.state, id), await jobs.outputs(id)),
     follow: async id => signal => jobs.results(id, signal),
     partial: async (id, signal) => await partialResult(io, findJob(io.state, id), signal),
     open: async (id, path, sha256) => {
-      const size = io.state.jobs.has(id) ? await io.blobs.size(sha256) : undefined
-      if (size === undefined) throw new NightshiftError('NS_E_BLOB_MISSING', `job ${id} has no output ${path} any more`)
-      return { size, read: () => io.blobs.open(sha256) }
+      const job = io.state.jobs.get(id)
+      const size = job && (await io.blobs.size(sha256))
+      if (size !== undefined) return { size, read: () => io.blobs.open(sha256) }
+      const found = job && (await findDirectResult(io, job, sha256))
+      if (found !== undefined) return found
+      throw new NightshiftError('NS_E_BLOB_MISSING', `job ${id} has no output ${path} any more`)
     },
     receipt: async id => {
       const { sha256, size } = await jobs.receipt(id)

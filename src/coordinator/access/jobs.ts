@@ -1,6 +1,7 @@
 import { Limiter } from '../../util/limits/limiter.ts'
 import { createSemaphore } from '../../util/limits/semaphore.ts'
 import type { ChunkResult } from '../../model/block.ts'
+import { isPassthrough } from '../../model/direct.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import type { AssemblyChange, Submission, JobSettings, JobSpec, JobSummary, JobView } from '../../model/job.ts'
@@ -13,7 +14,8 @@ import { openAttempts } from '../attempt.ts'
 import type { CoordinatorIo } from '../io/coordinator-io.ts'
 import { jobDiskUsage } from '../io/content/job-content.ts'
 import type { LogLine } from '../io/job-logs.ts'
-import { countChunks } from '../io/partition.ts'
+import { listForPlan, planEgress } from '../io/buckets/egress.ts'
+import { countChunks, countObjects } from '../io/partition.ts'
 import {
   requireUnusedId,
   resolveAssembly,
@@ -110,7 +112,11 @@ export class JobAccess {
     }
     const { clock, state } = this.#io
     const startedAt = clock.now()
-    const { hashes, ...counted } = await countChunks(this.#io, record, chunks, signal)
+    const listed = await listForPlan(this.#io, record, signal)
+    const { hashes, ...counted }: Awaited<ReturnType<typeof countChunks>> =
+      listed !== undefined && isPassthrough(record.spec.partitioner)
+        ? countObjects(listed.files)
+        : await countChunks(this.#io, record, chunks, signal)
     const job = newJob(record)
     const reuse = await planReuse(this.#io, job, hashes, signal)
     const all = { ...counted, tookMs: clock.now() - startedAt }
@@ -120,6 +126,7 @@ export class JobAccess {
       ...plan,
       chunks: all,
       ...(reuse && { reuse }),
+      ...(listed && { egress: await planEgress(this.#io, record, listed, plan.executions) }),
       ...(count === 0 ? { placed: true } : missing && { missing })
     }
   }

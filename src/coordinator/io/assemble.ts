@@ -14,13 +14,16 @@ import type {
   ResultSet
 } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import { countImpliedDirs, type FileRef } from '../../model/files.ts'
+import { countImpliedDirs, type FileRef, totalSize } from '../../model/files.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { checkRelativePath } from '../../model/paths.ts'
 import type { InputFile, Task } from '../../model/task.ts'
 import { collectBytes } from '../../util/byte-queue.ts'
 import type { Job } from '../job-state.ts'
 import { CUTS, RESULTS } from '../tables.ts'
+import { stageAll, stagedAmong } from './buckets/direct-results.ts'
+import { directResultSize, readResult } from './buckets/job-data.ts'
+import { windowOf } from './buckets/window.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import type { StepContent } from './content/job-locks.ts'
 import { writeOutputs } from './content/output-list.ts'
@@ -44,6 +47,8 @@ interface AssembleContext {
 /** Assembles the decided results and stores the output with its file list. Failed chunks contribute no files. */
 export async function assembleJob(io: CoordinatorIo, job: Job, signal: AbortSignal): Promise<Assembled> {
   const { record } = job
+  const window = windowOf(io, job)
+  if (window !== undefined) await stageAll(io, window, signal)
   return await assembleResults(io, job, resultSet(io, job), signal, async files => {
     // the user may be downloading results that are also output files
     await grantContentAccess(io, record, 'kept', files)
@@ -64,7 +69,7 @@ export async function assembleResults(
 ): Promise<Assembled> {
   const { id, user, spec } = job.record
   const engine = 'block' in spec.assembler ? spec.assembler.block : engineOf(spec.assembler.builtin)
-  const { bytes, listBytes, resultBytes } = await sizeOf(results, signal)
+  const { bytes, listBytes, resultBytes } = await sizeOf(job, results, signal)
   // other assemblers keep no result list, or keep it in a subprocess
   const listsHere = !('assemble' in engine) || engine.name === 'passthrough'
   const release =
@@ -101,19 +106,21 @@ const SHORT_LIST_BYTES = 1024 * 1024
 const KEPT_FILE_BYTES = 8192
 
 async function sizeOf(
+  { record }: Job,
   results: ResultSet,
   signal: AbortSignal
 ): Promise<Record<'bytes' | 'listBytes' | 'resultBytes', number>> {
-  let [bytes, listBytes, entries] = [0, 0, 0]
+  let [bytes, listBytes, entries, stagedBytes] = [0, 0, 0, 0]
   for await (const { files } of results.chunks()) {
     signal.throwIfAborted()
     entries += Math.max(1, files.length)
+    if (record.direct !== undefined) stagedBytes += totalSize(stagedAmong(record, files))
     for (const { path, size } of files) {
       bytes += size
       listBytes += path.length + FILE_BYTES
     }
   }
-  return { bytes, listBytes, resultBytes: bytes + entries * KEPT_FILE_BYTES }
+  return { bytes, listBytes, resultBytes: bytes - stagedBytes + entries * KEPT_FILE_BYTES }
 }
 
 async function assembleBuiltin(
@@ -146,7 +153,7 @@ export function resultSet(io: CoordinatorIo, job: Job): ResultSet {
   return {
     chunkCount: job.record.chunkCount,
     chunks: () => readResults(io, job),
-    open: file => io.blobs.open(file.sha256)
+    open: file => readResult(io, job, file.sha256)
   }
 }
 
@@ -170,6 +177,10 @@ async function assembleInSandbox(
   context: AssembleContext
 ): Promise<void> {
   const { id, user, spec, chunkCount } = job.record
+  if (job.record.direct !== undefined)
+    throw new NightshiftError('NS_E_CONFIG', 'this assembler cannot read results that are in a bucket', {
+      remedy: `nightshift job retry ${id} --assembler passthrough, or submit the job with --reuse ${id} --no-direct`
+    })
   const { input, index } = await resultDirectory(io, results)
   const extras = 'program' in engine ? await programInputs(io, job, engine) : {}
   await runEngine(io, 'assembler', {
@@ -228,6 +239,7 @@ export class OutputCollector implements OutputSink {
   readonly #content: StepContent
   readonly #signal: AbortSignal
   readonly #maxChars: number
+  readonly #directSize: (sha256: string) => Promise<number | undefined>
   readonly #files = new Map<string, FileRef>()
   #chars = 0
 
@@ -236,21 +248,40 @@ export class OutputCollector implements OutputSink {
     this.#content = io.locks.openStep(jobId, io.blobs)
     this.#signal = signal
     this.#maxChars = maxChars
+    const job = io.state.jobs.get(jobId)
+    this.#directSize = async sha256 => job && (await directResultSize(io, job, sha256))
   }
 
   async write(path: string, data: AsyncIterable<Uint8Array>, { isExecutable }: OutputMode = {}): Promise<void> {
-    const checked = checkRelativePath(path)
-    if (this.#files.has(checked))
-      throw new NightshiftError('NS_E_ENGINE_FAILED', `the assembler wrote ${checked} twice`)
+    const checked = this.#unused(path)
     const { size, sha256 } = await this.#content.put(data, { signal: this.#signal })
-    const file: JobOutputFile = { path: checked, size, sha256, ...(isExecutable === true ? { isExecutable } : {}) }
+    this.#add({ path: checked, size, sha256, ...(isExecutable === true ? { isExecutable } : {}) })
+  }
+
+  /** @throws NS_E_BLOB_MISSING */
+  async link(path: string, { size, sha256 }: FileRef): Promise<void> {
+    const checked = this.#unused(path)
+    if (((await this.#directSize(sha256)) ?? (await this.#content.size(sha256))) !== size)
+      throw new NightshiftError('NS_E_BLOB_MISSING', `the result ${checked} is no longer stored`, {
+        remedy: `submit the job again with --reuse ${this.#jobId}, which runs only the chunks that are missing`
+      })
+    this.#add({ path: checked, size, sha256 })
+  }
+
+  #unused(path: string): string {
+    const checked = checkRelativePath(path)
+    if (!this.#files.has(checked)) return checked
+    throw new NightshiftError('NS_E_ENGINE_FAILED', `the assembler wrote ${checked} twice`)
+  }
+
+  #add(file: JobOutputFile): void {
     // the database mirror stores the record double-encoded
     this.#chars += JSON.stringify(JSON.stringify(file)).length
     if (this.#chars > this.#maxChars)
       throw new NightshiftError('NS_E_TOO_LARGE', `the list of ${this.#files.size} output files is too long`, {
         remedy: zipRemedy(this.#jobId)
       })
-    this.#files.set(checked, file)
+    this.#files.set(file.path, file)
   }
 
   end(): void {

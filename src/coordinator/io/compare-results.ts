@@ -7,6 +7,7 @@ import { LIMITS } from '../../model/limits.ts'
 import type { ResultsChecked } from '../events.ts'
 import type { Job } from '../job-state.ts'
 import { compareSettingsOf } from '../../model/job-comparison.ts'
+import { readResult } from './buckets/job-data.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { engineLimits } from './run-engine.ts'
 import { runBlock } from './run-block.ts'
@@ -94,9 +95,13 @@ export async function logIgnoredFiles(
   const isIgnored = ignoredFileTest(job.record.spec)
   for (const { path, size, sha256 } of files.filter(file => isIgnored(file.path)).slice(0, MAX_LOGGED_FILES)) {
     const parts: Uint8Array[] = []
-    for await (const part of io.blobs.open(sha256, { end: Math.min(size, LIMITS.attemptLogBytes) }))
+    let bytes = 0
+    for await (const part of readResult(io, job, sha256)) {
       parts.push(Buffer.from(part))
-    const head = Buffer.concat(parts)
+      bytes += part.length
+      if (bytes >= LIMITS.attemptLogBytes) break
+    }
+    const head = Buffer.concat(parts).subarray(0, LIMITS.attemptLogBytes)
     const text = head.includes(0) ? '' : head.toString()
     const cut = text === '' || head.length < size ? `, ${size} bytes in all` : ''
     io.logs.add(attempt, worker, 'stdout', `\n--- ${path} (unverified${cut}) ---\n${text}`)

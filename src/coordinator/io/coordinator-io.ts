@@ -3,6 +3,7 @@ import type { ImageLibrary } from '../../runtime/images/library.ts'
 import type { DataLocation } from '../../model/block.ts'
 import type { BorrowingStore, Clock, JournalArchive, Random, Store } from '../../model/services.ts'
 import type { Executor, Variables } from '../../model/task.ts'
+import type { TransferDelegate } from '../../network/signed-transfers.ts'
 import type { Transport } from '../../protocol/transport.ts'
 import type { RemoteFile, RemoteStore } from '../../data/sources/store-types.ts'
 import type { DiskReserve } from '../../fs/disk-reserve.ts'
@@ -33,6 +34,8 @@ export interface CoordinatorIo {
   readonly blobs: BorrowingStore
   readonly locks: JobContentLocks
   readonly transport: Transport
+  /** has workers read and write buckets; without it, all data passes through the coordinator */
+  readonly transfers?: TransferDelegate
   /** local executors, by platform */
   readonly executors: ReadonlyMap<string, Executor>
   readonly caches?: Pick<UserCaches, 'forTask'>

@@ -11,6 +11,10 @@ import type { CoordinatorEffect } from '../effects.ts'
 import type { Job } from '../job-state.ts'
 import type { Turn } from '../turn.ts'
 import { assembleJob } from './assemble.ts'
+import { feedWindow, prepareLease } from './buckets/direct-input.ts'
+import { drainWindow, withChunkContent } from './buckets/direct-results.ts'
+import { removeStagingAreas } from './buckets/staging.ts'
+import { removeWindows, stopWindows, windowOf } from './buckets/window.ts'
 import { CheckpointTransfers } from './checkpoint-transfers.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { removeJobContent, collectContentGarbage } from './content/job-content.ts'
@@ -19,7 +23,8 @@ import { storeReceipt } from './job-receipt.ts'
 import { partitionJob } from './partition.ts'
 import { platformOfEngine } from './run-engine.ts'
 import { runReference, runResultChecker } from './reference-run.ts'
-import { deliverOutputs, fetchInput } from './remote-data.ts'
+import { deliverOutputs } from './deliver.ts'
+import { fetchInput } from './fetch-input.ts'
 import { fetchResultFiles, readPaidChunks } from './result-files.ts'
 import { limiterOf } from './user-permits.ts'
 import { logIgnoredFiles } from './compare-results.ts'
@@ -51,6 +56,7 @@ export class EffectRunner {
   /** serialized, as passes modify the same, possibly large, lists */
   readonly #gcQueue = createSemaphore(1)
   #isGcQueued = false
+  readonly #stagingQueue = { enqueue: createSemaphore(1), isQueued: false }
 
   constructor(io: CoordinatorIo) {
     this.#io = io
@@ -62,7 +68,7 @@ export class EffectRunner {
 
   /** Call once the turn's writes are durable. */
   async run(turn: Turn): Promise<void> {
-    await Promise.all(turn.sends.map(async ({ message }) => await this.#inlineInput(message)))
+    await Promise.all(turn.sends.map(async ({ peer, message }) => await this.#inlineInput(peer, message)))
     for (const { peer, message } of turn.sends) this.#io.transport.send(peer, message)
     for (const effect of turn.effects) this.#runEffect(effect)
   }
@@ -72,12 +78,13 @@ export class EffectRunner {
     const reason = new NightshiftError('NS_E_ABORTED', 'the coordinator is shutting down')
     this.#closing.abort(reason)
     for (const steps of this.#steps.values()) steps.abort(reason)
-    await Promise.allSettled(this.#work)
+    await Promise.allSettled([...this.#work, stopWindows(this.#io)])
   }
 
   /** Inlines a small chunk in its lease to save a fetch. */
-  async #inlineInput(message: Message): Promise<void> {
-    const input = message.lease?.input
+  async #inlineInput(peer: string, { lease }: Message): Promise<void> {
+    if (lease !== undefined) prepareLease(this.#io, peer, lease)
+    const input = lease?.input
     if (input === undefined || input.size > LIMITS.inlineBytes || input.size === 0) return
     const content = await this.#io.blobs.content(hex(input.sha256)).catch(() => undefined)
     if (content instanceof Uint8Array) input.inline = Uint8Array.from(content)
@@ -103,18 +110,19 @@ export class EffectRunner {
         break
       case 'tidy':
         this.#collectGarbage()
+        this.#removeDirectData()
         break
       case 'fetch-input':
         this.#startLimitedStep(effect, async (job, signal) => {
-          const files = await fetchInput(io, job, signal)
-          if (!signal.aborted) io.post({ kind: 'input-fetched', jobId: effect.jobId, files })
+          const input = await fetchInput(io, job, signal)
+          if (!signal.aborted) io.post({ kind: 'input-fetched', jobId: effect.jobId, ...input })
         })
         break
       case 'partition':
         this.#startLimitedStep(effect, async (job, signal) => await partitionJob(io, job, effect.run, signal))
         break
       case 'ingest':
-        this.#startLimitedStep(effect, async (job, signal) => await ingestJob(io, job, signal))
+        this.#ingest(effect)
         break
       case 'assemble':
         this.#startLimitedStep(effect, async (job, signal) => {
@@ -134,9 +142,11 @@ export class EffectRunner {
           effect.attempt.jobId,
           async (job, signal) => {
             if (effect.delayMs !== undefined) await rest(effect.delayMs)
-            const outcome = await runReference(io, job, effect.attempt, signal)
-            await io.blobs.sync()
-            io.post({ kind: 'reference-done', attempt: effect.attempt, outcome })
+            await withChunkContent(io, job, effect.attempt.chunk, async ofChunk => {
+              const outcome = await runReference(ofChunk, job, effect.attempt, signal)
+              await io.blobs.sync()
+              io.post({ kind: 'reference-done', attempt: effect.attempt, outcome })
+            })
           },
           () => io.log.error({ attempt: attemptKey(effect.attempt) }, 'a reference run could not be started')
         )
@@ -152,7 +162,9 @@ export class EffectRunner {
         this.#startStep(
           effect.jobId,
           async (job, signal) => {
-            const checked = await runResultChecker(io, job, effect.chunk, effect.results, signal)
+            const check = async (ofChunk: CoordinatorIo) =>
+              await runResultChecker(ofChunk, job, effect.chunk, effect.results, signal)
+            const checked = await withChunkContent(io, job, effect.chunk, check)
             if (!signal.aborted) io.post(checked)
           },
           ({ message }) => {
@@ -191,16 +203,27 @@ export class EffectRunner {
     }
   }
 
+  /** The steps of a direct job last as long as it runs, so they take no permit. */
+  #ingest(effect: Extract<CoordinatorEffect, { readonly kind: 'ingest' }>): void {
+    const io = this.#io
+    const window = windowOf(io, io.state.jobs.get(effect.jobId))
+    if (window === undefined) this.#startLimitedStep(effect, async (job, signal) => await ingestJob(io, job, signal))
+    else
+      for (const step of [feedWindow, drainWindow])
+        this.#startStep(effect.jobId, async (_, signal) => await step(io, window, signal))
+  }
+
   #fetchResults(effect: Extract<CoordinatorEffect, { readonly kind: 'fetch-results' }>): void {
     const io = this.#io
     const { jobId, chunk, value, from } = effect
     const stop = new AbortController()
     this.#startStep(
       jobId,
-      async (_, signal) => {
+      async (job, signal) => {
         this.#fetches.set(stop, fetchKey(effect))
-        await fetchResultFiles(io, effect, AbortSignal.any([signal, stop.signal])).finally(() =>
-          this.#fetches.delete(stop)
+        const until = AbortSignal.any([signal, stop.signal])
+        await withChunkContent(io, job, chunk, async ofChunk => await fetchResultFiles(ofChunk, effect, until)).finally(
+          () => this.#fetches.delete(stop)
         )
       },
       error => {
@@ -252,6 +275,7 @@ export class EffectRunner {
     this.#steps.get(jobId)?.abort(new NightshiftError('NS_E_ABORTED', 'the job has ended'))
     this.#steps.delete(jobId)
     logs.ended(jobId)
+    this.#track(stopWindows(this.#io, jobId), () => undefined)
     const job = state.jobs.get(jobId)
     if (job === undefined) return
     if (jobFinal(job.record)) job.chunks = []
@@ -265,6 +289,18 @@ export class EffectRunner {
     this.#cleanUp(this.#cleanupQueue, async signal => {
       const jobs = this.#ended.splice(0).flatMap(id => this.#io.state.jobs.get(id) ?? [])
       await removeJobContent(this.#io, jobs, signal)
+      if (jobs.some(({ record }) => record.direct !== undefined)) this.#removeDirectData()
+    })
+  }
+
+  /** Staging keys have a queue of their own, since a bucket may be slow. */
+  #removeDirectData(): void {
+    this.#cleanUp(this.#cleanupQueue, async () => await removeWindows(this.#io))
+    if (this.#stagingQueue.isQueued) return
+    this.#stagingQueue.isQueued = true
+    this.#cleanUp(this.#stagingQueue.enqueue, async signal => {
+      this.#stagingQueue.isQueued = false
+      await removeStagingAreas(this.#io, signal)
     })
   }
 

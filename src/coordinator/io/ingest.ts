@@ -1,23 +1,27 @@
 import { crc32 } from 'node:zlib'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
+import { LIMITS } from '../../model/limits.ts'
 import { awaitsIngest, type ChunkOrigin, type ChunkRef, hasProvisionalKey } from '../../model/pending-hash.ts'
 import type { BlobStore } from '../../model/services.ts'
 import type { Job } from '../job-state.ts'
 import { LOOSE } from '../tables.ts'
+import { inParallel } from '../../util/in-parallel.ts'
+import { isListed, Listing, postListedSource } from './buckets/listing.ts'
 import type { StepContent } from './content/job-locks.ts'
 import { markUploadsUsed } from './content/user-content.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { sha256Of } from '../../fs/file-hash.ts'
 
 /**
- * Copies the scanned chunks of a running job into the store. Each can be leased as soon as it is there.
+ * Copies the scanned or listed chunks of a running job into the store. Each can be leased as soon as it is there.
  * @throws NS_E_INPUT_UNREADABLE when an input file has changed since the scan
  */
 export async function ingestJob(io: CoordinatorIo, job: Job, signal: AbortSignal): Promise<void> {
   const { id: jobId, spec } = job.record
   const content = io.locks.openStep(jobId, io.blobs)
   try {
+    if (isListed(job.record)) return await downloadListed(io, job, content, signal)
     for (const { index, input } of job.chunks) {
       const { origin } = input
       if (origin === undefined || !awaitsIngest(input)) continue
@@ -32,6 +36,23 @@ export async function ingestJob(io: CoordinatorIo, job: Job, signal: AbortSignal
   } finally {
     content.close()
   }
+}
+
+/** Concurrent downloads; small objects are latency-bound. */
+const DOWNLOAD_CONCURRENCY = 8
+
+async function downloadListed(io: CoordinatorIo, job: Job, content: StepContent, signal: AbortSignal): Promise<void> {
+  const listing = new Listing(io, job.record)
+  const left = job.chunks.flatMap(({ index, input }) => (awaitsIngest(input) ? index : []))
+  await inParallel(left, DOWNLOAD_CONCURRENCY, signal, async (index, stop) => {
+    const options = { signal: stop, maxBytes: LIMITS.inputBytes }
+    const stored = await listing.readNew(index, async data => await content.put(data, options), stop)
+    await io.blobs.sync()
+    stop.throwIfAborted()
+    io.post({ kind: 'chunk-ingested', jobId: job.record.id, index, ...stored })
+    content.handOff([stored])
+  })
+  await postListedSource(io, job, signal)
 }
 
 /** Copies the first chunk while the scan goes on. If that fails it stays as it is, and `ingestJob` reports why. */

@@ -17,6 +17,9 @@ import { TimeSlicer } from '../../util/time-slicing.ts'
 import { taskOf } from '../scheduling/task.ts'
 import type { Job, JobRecord } from '../job-state.ts'
 import { CUTS } from '../tables.ts'
+import { hashListedSource } from './buckets/direct-input.ts'
+import { isListed, Listing } from './buckets/listing.ts'
+import { windowOf } from './buckets/window.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { hashedSource, hashJobSource, ingestEarly } from './ingest.ts'
 import { requireJobQuota } from './memory-quota.ts'
@@ -164,6 +167,12 @@ export async function countChunks(
   return counted(found)
 }
 
+/** The chunks of a listing, of which each object is one. */
+export function countObjects(files: readonly { readonly size?: number }[]): ChunkCount {
+  const bytes = files.reduce((sum, { size = 0 }) => sum + size, 0)
+  return { count: files.length, inputBytes: Math.ceil(bytes / files.length), exact: true }
+}
+
 function checkCount(count: number): void {
   if (count > LIMITS.chunksPerJob)
     throw new NightshiftError('NS_E_TOO_LARGE', `the partitioner made more than ${LIMITS.chunksPerJob} chunks`, {
@@ -184,6 +193,13 @@ async function* jobChunks(
   content: StepContent,
   options: CutOptions
 ): AsyncGenerator<ChunkRef> {
+  const window = windowOf(io, job)
+  if (window !== undefined || isListed(job.record)) {
+    if (window !== undefined && isListed(job.record) && job.record.spec.reuse !== undefined)
+      await hashListedSource(io, window, options.signal)
+    yield* new Listing(io, job.record).chunks(job.record.spec.source)
+    return
+  }
   const scanned = await scanJob(io, job, content, options)
   if (scanned === undefined) await hashJobSource(io, job, content, options.signal)
   yield* scanned ?? storedChunks(io, job, content, options)

@@ -1,7 +1,7 @@
 import { NightshiftError } from '../../model/errors.ts'
 import type { JobSpec } from '../../model/job.ts'
 import type { ObstacleCounts, ReuseObstacle, ReuseView } from '../../model/reuse.ts'
-import type { Store } from '../../model/services.ts'
+import type { BlobRef, Store } from '../../model/services.ts'
 import { jobEnded } from '../../model/states.ts'
 import { countsOf } from '../../util/counts.ts'
 import { listSize } from '../attempt.ts'
@@ -11,6 +11,7 @@ import { ReuseRules } from '../reuse/rules.ts'
 import { appSeedOf } from '../scheduling/chunk-seed.ts'
 import type { CoordinatorState } from '../state.ts'
 import { CHUNKS, RESULTS } from '../tables.ts'
+import { adoptResult, directResultSize } from './buckets/job-data.ts'
 import type { StepContent } from './content/job-locks.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { ignoresPosition } from '../../model/chunk-position.ts'
@@ -36,7 +37,7 @@ interface Matching {
   readonly state: CoordinatorState
   readonly store: Pick<Store, 'get' | 'range'>
   readonly now: number
-  readonly isStored: (sha256: string) => Promise<boolean>
+  readonly isStored: (file: BlobRef) => Promise<boolean>
   readonly onResult?: (result: ReusedResult) => Promise<void>
   readonly signal?: AbortSignal
 }
@@ -87,7 +88,7 @@ export async function matchResults(job: Job, inputs: readonly string[], matching
 }
 
 async function areStored(files: ReusedResult['files'], isStored: Matching['isStored']): Promise<boolean> {
-  for (const { sha256 } of files) if (!(await isStored(sha256))) return false
+  for (const file of files) if (!(await isStored(file))) return false
   return true
 }
 
@@ -122,7 +123,10 @@ export async function postReusedResults(
   await io.caughtUp()
   const { state, store, clock } = io
   const inputs = job.chunks.map(({ input }) => input.sha256)
-  const isStored = content.has.bind(content)
+  const earlier = state.jobs.get(job.record.spec.reuse.job)
+  const isStored = async (file: BlobRef): Promise<boolean> =>
+    (await content.has(file.sha256)) ||
+    (earlier !== undefined && (await adoptResult(io, { job, earlier, content }, file, signal)))
   const notReused = await matchResults(job, inputs, { state, store, now: clock.now(), isStored, onResult, signal })
   await flush()
   return notReused
@@ -130,14 +134,17 @@ export async function postReusedResults(
 
 /** What a job would take over. `inputs` is undefined if a plan cannot know its chunks. */
 export async function planReuse(
-  { state, store, clock, blobs }: CoordinatorIo,
+  io: CoordinatorIo,
   job: Job,
   inputs: readonly string[] | undefined,
   signal: AbortSignal
 ): Promise<ReuseView | undefined> {
   const { reuse } = job.record.spec
   if (reuse === undefined || inputs === undefined) return reuse && { job: reuse.job }
-  const isStored = blobs.has.bind(blobs)
+  const { state, store, clock, blobs } = io
+  const earlier = state.jobs.get(reuse.job)
+  const isStored = async ({ sha256 }: BlobRef): Promise<boolean> =>
+    (await blobs.has(sha256)) || (earlier !== undefined && (await directResultSize(io, earlier, sha256)) !== undefined)
   const notReused = await matchResults(job, inputs, { state, store, now: clock.now(), isStored, signal })
   const chunks = Object.values(notReused).reduce((left, count) => left - count, inputs.length)
   return { job: reuse.job, chunks, notReused }

@@ -3,6 +3,7 @@ import { builtinEngines } from '../../data/engines/engines.ts'
 import { choosePlatform } from '../../runtime/platform-choice.ts'
 import { type Block, type BlockKind, resultCheckerOf, secretsOf } from '../../model/block.ts'
 import { parseByc } from '../../model/bytechip.ts'
+import { whyNotDirect } from '../../model/direct.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { checkRelativePath } from '../../model/paths.ts'
 import {
@@ -75,6 +76,7 @@ export async function resolveJobRequest(
     ...resolveReuse(io.state, user, request.resultsFrom),
     config: withPeerIds(io, request.config)
   }
+  checkDirect(spec)
   checkPlatforms(io, spec, user)
   const images = await resolveImages(io, blocksOf(spec), user)
   const params = {
@@ -118,6 +120,14 @@ export async function resolveJobRequest(
     verified: 0,
     decided: 0
   }
+}
+
+function checkDirect(spec: JobSpec): void {
+  const lacking = spec.config.direct === true ? whyNotDirect(spec) : undefined
+  if (lacking !== undefined)
+    throw new NightshiftError('NS_E_CONFIG', `--direct needs ${lacking}`, {
+      remedy: 'change that, or leave out --direct'
+    })
 }
 
 /**

@@ -27,3 +27,21 @@ export async function acquireUserPermit(
   if (release === undefined) throw signal.reason
   return release
 }
+
+/** A larger upload buffers several parts in memory. */
+export const LARGE_UPLOAD_BYTES = 8 * 1024 * 1024
+/** Other files are buffered whole, which is negligible up to this size. */
+const SMALL_UPLOAD_BYTES = 1024 * 1024
+const UPLOADS_PER_USER = { large: 4, medium: 16 } as const
+
+/** Bounds the memory that a user's uploads to buckets take. */
+export async function acquireUploadPermit(
+  io: CoordinatorIo,
+  user: string,
+  bytes: number,
+  signal: AbortSignal
+): Promise<() => void> {
+  if (bytes <= SMALL_UPLOAD_BYTES) return () => undefined
+  const kind = bytes > LARGE_UPLOAD_BYTES ? 'large' : 'medium'
+  return await acquireUserPermit(io, `send ${kind} ${user}`, UPLOADS_PER_USER[kind], signal)
+}

@@ -1,6 +1,7 @@
 import { askedPrice, priceCeiling } from '../billing/prices.ts'
 import { priceTooHigh } from '../../market/auction.ts'
 import { formatByc } from '../../model/bytechip.ts'
+import type { JobError } from '../../model/job.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
 import { runsHere } from '../verification/local-checks.ts'
 import { executionsOf, isAdaptive } from '../verification/policy.ts'
@@ -66,6 +67,14 @@ export interface JobPlan {
   readonly chunks: ChunkCount
   /** prices and times are for the other chunks */
   readonly reuse?: ReuseView
+  /** what is read from the bucket of its input; absent if there is none, or it cannot be listed */
+  readonly egress?: {
+    readonly isDirect: boolean
+    readonly inputBytes: number
+    readonly bytes: Band<number>
+    /** why the job would be refused */
+    readonly refusal?: JobError
+  }
   /** chunk duration */
   readonly chunk: {
     readonly medianMs: number

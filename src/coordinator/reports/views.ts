@@ -47,6 +47,7 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
     ...(jobEnded(record.state) && !jobFinal(record) ? { canRetry: true } : {}),
     ...(record.history === undefined ? {} : { history: record.history }),
     ...reuseOf(record),
+    ...(record.direct === undefined ? {} : { direct: record.direct }),
     settings: jobSettingsOf(record),
     createdAt: record.createdAt,
     ...(record.endedAt === undefined ? {} : { endedAt: record.endedAt }),
@@ -96,6 +97,7 @@ function warningsOf(state: CoordinatorState, job: Job, now: number): readonly st
   const { partitionerWarnings = [], assemblerWarnings = [] } = record
   return [
     ...requirementWarnings(record.spec.app.manifest),
+    ...(record.dataPathNotice === undefined ? [] : [record.dataPathNotice]),
     ...partitionerWarnings,
     ...assemblerWarnings,
     ...missingChunks(record),

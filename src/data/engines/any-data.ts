@@ -34,7 +34,7 @@ path, each of those files gets its chunk number: a.txt becomes a_0.txt, a_1.txt 
   async assemble(results, out, _params, { signal }) {
     for await (const { file, placedPath } of layoutResults(results.chunks, results.chunkCount)) {
       signal.throwIfAborted()
-      await out.write(placedPath, results.open(file))
+      await (out.link?.(placedPath, file) ?? out.write(placedPath, results.open(file)))
     }
   }
 }

@@ -2,7 +2,7 @@ import { BlobServiceClient, type RestError, StorageSharedKeyCredential } from '@
 import { NightshiftError } from '../../model/errors.ts'
 import { acquireParsePermit } from '../../util/time-slicing.ts'
 import { azureLogin } from './azure-login.ts'
-import { bucketStore, type BucketRefusal } from './bucket.ts'
+import { ACCESS_DENIED, bucketStore, type BucketRefusal } from './bucket.ts'
 import type { ResolvedLocation } from './locations.ts'
 import { type Connections, checkCustomEndpoint } from '../../network/network-guard.ts'
 import type { RemoteStore } from './store-types.ts'
@@ -13,6 +13,7 @@ type AzureLocation = Extract<ResolvedLocation, { readonly kind: 'azure' }>
 const PART_BYTES = 8 * 1024 * 1024
 const MAX_PARTS = 50_000
 const PART_CONCURRENCY = 4
+const COPY_POLL_MS = 500
 /** With the default of 5000, parsing a page of long names blocks the event loop for seconds. */
 const PAGE = { maxPageSize: 500 }
 
@@ -96,6 +97,19 @@ export function openAzureStorage(location: AzureLocation, connections: Connectio
         stop()
       }
     },
+    async copy({ key, version }, to, abortSignal) {
+      const blob = container.getBlobClient(to)
+      const sourceConditions = version === undefined ? {} : { ifMatch: version }
+      const options = { abortSignal, sourceConditions, intervalInMs: COPY_POLL_MS }
+      const { copyStatus } = await (
+        await blob.beginCopyFromURL(container.getBlobClient(key).url, options)
+      ).pollUntilDone()
+      if (copyStatus !== 'success') throw new Error(`a copy has ended as ${copyStatus}`)
+      return (await blob.getProperties({ abortSignal })).etag
+    },
+    async remove(key, abortSignal) {
+      await container.getBlobClient(key).deleteIfExists({ abortSignal })
+    },
     refusalOf: error => REASONS[(error as RestError).statusCode ?? 0]
   })
 }
@@ -108,8 +122,8 @@ function isDirectory(metadata: Readonly<Record<string, string>> = {}): boolean {
 const PERMISSIONS_REMEDY =
   'check the names and the key of the storage account, or the expiry and the permissions of the SAS'
 const REASONS: Readonly<Record<number, BucketRefusal>> = {
-  401: ['access is denied', PERMISSIONS_REMEDY],
-  403: ['access is denied', PERMISSIONS_REMEDY],
+  401: [ACCESS_DENIED, PERMISSIONS_REMEDY],
+  403: [ACCESS_DENIED, PERMISSIONS_REMEDY],
   404: ['there is no such container or file', PERMISSIONS_REMEDY],
   412: ['the file was changed while it was read', 'run the job again when nothing writes there']
 }

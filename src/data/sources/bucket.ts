@@ -1,19 +1,20 @@
 import { Readable } from 'node:stream'
 import { type ErrorCode, NightshiftError } from '../../model/errors.ts'
+import { type SignedWriters, STAGING_DIR } from '../../model/direct.ts'
+import { inParallel } from '../../util/in-parallel.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { checkRelativePath, comparePaths } from '../../model/paths.ts'
 import { TimeSlicer } from '../../util/time-slicing.ts'
 import { pathPattern } from '../../fs/path-pattern.ts'
 import { remoteLocationName, type ResolvedLocation } from './locations.ts'
-import type { RemoteFile, RemoteStore } from './store-types.ts'
-
-export interface StoredObject {
-  readonly key: string
-  /** undefined if the object is decompressed in transit */
-  readonly size: number | undefined
-  /** ETag or generation */
-  readonly version: string | undefined
-}
+import {
+  AccessDenied,
+  type BucketObjects,
+  type RemoteFile,
+  type RemoteStore,
+  type RequestSigner,
+  type StoredObject
+} from './store-types.ts'
 
 /** Adapter for a storage SDK. Errors are thrown unchanged. */
 export interface Bucket {
@@ -23,12 +24,21 @@ export interface Bucket {
   /** The content from byte `start` on, if it is still the same version. */
   readonly read: (object: StoredObject, start: number, signal: AbortSignal) => Promise<AsyncIterable<Uint8Array>>
   /** Writes an object atomically. Nothing remains if `data` fails. */
-  readonly write: (key: string, data: Readable, size: number, signal: AbortSignal) => Promise<void>
+  readonly write: (key: string, data: Readable, size: number, signal: AbortSignal, sha256?: string) => Promise<void>
+  readonly copy: BucketObjects['copy']
+  /** Succeeds if there is no such object. */
+  readonly remove: BucketObjects['remove']
+  readonly signer?: RequestSigner
+  /** @param prefix of the keys that it may write */
+  readonly probeWriters?: (prefix: string, signal: AbortSignal) => Promise<SignedWriters>
   /** The reason and remedy for a permanent error; undefined for a transient one. */
   readonly refusalOf: (error: unknown) => BucketRefusal | undefined
 }
 
 export type BucketRefusal = readonly [why: string, remedy: string]
+
+export const ACCESS_DENIED = 'access is denied'
+const DELETE_CONCURRENCY = 16
 
 /** Limits per input: file count, and total characters of keys and versions. */
 const MAX_FILES = LIMITS.inputFiles
@@ -46,13 +56,22 @@ export function bucketStore(
   const name = remoteLocationName(location)
   const translateError = (code: ErrorCode, error: unknown): unknown => {
     const [why, remedy] = bucket.refusalOf(error) ?? []
-    return why === undefined ? error : new NightshiftError(code, `${name}: ${why}`, { remedy, cause: error })
+    if (why === undefined) return error
+    return new (why === ACCESS_DENIED ? AccessDenied : NightshiftError)(code, `${name}: ${why}`, {
+      remedy,
+      cause: error
+    })
   }
+  const unwritable = (error: unknown): never => {
+    throw translateError('NS_E_OUTPUT_UNWRITABLE', error)
+  }
+  const keyOf = (path: string): string => dirPrefix(location.path) + checkRelativePath(path)
 
   const remoteFile = (object: StoredObject, path: string): RemoteFile => ({
     // copied: a substring retains the whole key, and paths outlive the job
     path: structuredClone(checkRelativePath(path)),
     size: object.size,
+    object,
     open: async function* (start, signal) {
       if (start >= (object.size ?? Infinity)) return
       try {
@@ -78,6 +97,7 @@ export function bucketStore(
         const path = object.key.slice(dir.length)
         // a key with a trailing slash is a directory marker
         if (path === '' || path.endsWith('/') || !matches(path)) continue
+        if (`/${path}`.includes(`/${STAGING_DIR}/`)) continue
         files.push(remoteFile(object, path))
         chars += object.key.length + (object.version?.length ?? 0)
       }
@@ -97,17 +117,40 @@ export function bucketStore(
     return files.sort((a, b) => comparePaths(a.path, b.path))
   }
 
+  async function removeDirectory(path: string, signal: AbortSignal): Promise<void> {
+    const prefix = `${keyOf(path)}/`
+    for await (const page of bucket.list(prefix, signal)) {
+      // some services ignore the prefix
+      const keys = page.map(({ key }) => key).filter(key => key.startsWith(prefix))
+      await inParallel(keys, DELETE_CONCURRENCY, signal, bucket.remove)
+      if (keys.length === 0 && page.length > 0) return
+    }
+  }
+
+  const objects: BucketObjects = {
+    keyOf,
+    file: object => ({ ...remoteFile(object, 'object'), path: object.key }),
+    signer: bucket.signer,
+    find: async (key, signal) => await bucket.find(key, signal).catch(unwritable),
+    copy: async (object, key, signal) => await bucket.copy(object, key, signal).catch(unwritable),
+    remove: async (key, signal) => await bucket.remove(key, signal).catch(unwritable),
+    removeDirectory: async (path, signal) => await removeDirectory(path, signal).catch(unwritable),
+    probeWriters: async (path, signal) =>
+      (await bucket.probeWriters?.(`${keyOf(path)}/`, signal).catch(unwritable)) ?? 'none'
+  }
+
   return {
+    objects,
     list: async (signal, onLargeListing) =>
       await listFiles(signal, onLargeListing).catch((error: unknown) => {
         throw translateError('NS_E_INPUT_UNREADABLE', error)
       }),
-    write: async (path, data, size, signal) => {
+    write: async (path, data, size, signal, sha256) => {
       // a stream created after the abort would emit an unhandled error and crash the process
       signal.throwIfAborted()
       const body = Readable.from(data, { objectMode: false, signal })
       try {
-        await bucket.write(dirPrefix(location.path) + checkRelativePath(path), body, size, signal)
+        await bucket.write(keyOf(path), body, size, signal, sha256)
       } catch (error) {
         throw translateError('NS_E_OUTPUT_UNWRITABLE', error)
       } finally {

@@ -2,7 +2,9 @@ import { hash } from 'node:crypto'
 import { Readable } from 'node:stream'
 import {
   AbortMultipartUploadCommand,
+  CopyObjectCommand,
   CreateMultipartUploadCommand,
+  DeleteObjectCommand,
   GetObjectCommand,
   HeadObjectCommand,
   ListMultipartUploadsCommand,
@@ -21,7 +23,9 @@ import { NightshiftError } from '../../model/errors.ts'
 import { acquireParsePermit } from '../../util/time-slicing.ts'
 import { collectBytes } from '../../util/byte-queue.ts'
 import { skipBytes } from '../../util/skip-bytes.ts'
-import { type Bucket, bucketStore, type BucketRefusal } from './bucket.ts'
+import { copySource, s3Signer } from './s3-signer.ts'
+import { probeWriters } from './write-probe.ts'
+import { ACCESS_DENIED, type Bucket, bucketStore, type BucketRefusal } from './bucket.ts'
 import type { ResolvedLocation } from './locations.ts'
 import { type Connections, SOURCE_READ_TIMEOUT_MS } from '../../network/network-guard.ts'
 import type { RemoteStore } from './store-types.ts'
@@ -55,7 +59,16 @@ const MAX_PARAM_CHARS = 8192
 
 /** S3 and compatible services. Uses only the job's credentials, never this machine's. */
 export function openS3(location: S3Location, connections: Connections): RemoteStore {
-  return bucketStore(location, s3Bucket(location.bucket, clientFor(location, connections)))
+  const client = clientFor(location, connections)
+  const signer = s3Signer(location.bucket, client, location.login === undefined)
+  return bucketStore(location, {
+    ...s3Bucket(location.bucket, client),
+    signer,
+    probeWriters: async (prefix, signal) =>
+      location.login === undefined
+        ? 'none'
+        : await probeWriters(signer, connections, { bucket: location.bucket, prefix }, signal)
+  })
 }
 
 /** The client is never destroyed, since its agents are shared. */
@@ -106,6 +119,17 @@ function addContentMd5(command: object): void {
   if (!(command instanceof PutObjectCommand || command instanceof UploadPartCommand)) return
   const { input } = command
   if (input.Body instanceof Uint8Array) input.ContentMD5 = hash('md5', input.Body, 'base64')
+}
+
+/** The signer then does not hash the body again, and the server checks it against the job's verified hash. */
+function signWithHash(command: Command, sha256: string): void {
+  command.middlewareStack.add(
+    next => async args => {
+      Object.assign((args.request as { readonly headers: object }).headers, { 'x-amz-content-sha256': sha256 })
+      return await next(args)
+    },
+    { step: 'build' }
+  )
 }
 
 /** Node counts one long write as inactivity, so parts would always time out on a slow connection. */
@@ -194,8 +218,9 @@ const badResponse = (what: string): NightshiftError =>
  * A client whose requests abort with the upload. The SDK never aborts them, so after a cancellation or an early
  * response the server could pin their parts in memory.
  */
-function abortableClient(signal: AbortSignal, client: S3Client): S3Client {
+function abortableClient(signal: AbortSignal, client: S3Client, sha256: string | undefined): S3Client {
   const send = async (command: Command): Promise<unknown> => {
+    if (command instanceof PutObjectCommand && sha256 !== undefined) signWithHash(command, sha256)
     const controller = new AbortController()
     const isNeededForCleanup =
       command instanceof CreateMultipartUploadCommand || command instanceof AbortMultipartUploadCommand
@@ -269,18 +294,37 @@ function s3Bucket(Bucket: string, client: S3Client): Bucket {
       // an S3-compatible server may ignore the range
       return skipBytes(Body as Readable, ContentRange === undefined ? start : 0)
     },
-    async write(Key, Body, size, signal) {
+    async write(Key, Body, size, signal, sha256) {
       const partSize = Math.max(PART_BYTES, Math.ceil(size / MAX_PARTS))
       // the credentials may lack permission to list uploads
       if (size > partSize) await abortEarlierUploads(Key, signal).catch(() => undefined)
       signal.throwIfAborted()
       const params = { Bucket, Key, Body }
       await new Upload({
-        client: abortableClient(signal, client),
+        client: abortableClient(signal, client, sha256),
         params,
         partSize,
         queueSize: PART_CONCURRENCY
       }).done()
+    },
+    async copy({ key, version: CopySourceIfMatch }, Key, abortSignal) {
+      const command = new CopyObjectCommand({
+        Bucket,
+        Key,
+        CopySource: copySource(Bucket, key),
+        CopySourceIfMatch,
+        // a worker may have added headers of its own to the upload
+        MetadataDirective: 'REPLACE',
+        ContentType: 'application/octet-stream'
+      })
+      const { CopyObjectResult: { ETag } = {} } = await client.send(command, { abortSignal })
+      if (typeof ETag !== 'string') throw new Error('its server did not confirm a copy')
+      return structuredClone(ETag)
+    },
+    async remove(Key, abortSignal) {
+      await client.send(new DeleteObjectCommand({ Bucket, Key }), { abortSignal }).catch((error: unknown) => {
+        if ((error as Error).name !== 'NoSuchKey') throw error
+      })
     },
     refusalOf
   }
@@ -303,7 +347,7 @@ const EXPIRED: BucketRefusal = [
 const REASONS: Readonly<Record<string, BucketRefusal>> = {
   NoSuchBucket: ['there is no such bucket', 'check the name of the bucket and its region'],
   NoSuchKey: ['there is no such file any more', 'run the job again when nothing writes there'],
-  AccessDenied: ['access is denied', PERMISSIONS_REMEDY],
+  AccessDenied: [ACCESS_DENIED, PERMISSIONS_REMEDY],
   InvalidAccessKeyId: [
     'its service does not know this access key',
     'store the secret again with the right key; a temporary one needs its session token'

@@ -105,6 +105,8 @@ const job = object({
   notReused: optional(opaque),
   partitionerWarnings: optional(list(text)),
   assemblerWarnings: optional(list(text)),
+  direct: optional(object({ writers: oneOf('any', 'trusted', 'none') })),
+  dataPathNotice: optional(text),
   failed: number,
   verified: number,
   decided: number,
@@ -186,6 +188,7 @@ const spec = object({
     trust: oneOf('open', 'verified', 'private', 'local'),
     allowWasm: boolean,
     allowPartial: boolean,
+    direct: optional(boolean),
     budget: optional(text),
     maxPrice: optional(text),
     estimate: optional(number),
@@ -338,6 +341,8 @@ const chunk = object({
   error: optional(error)
 })
 
+const placed = { key: text, version: optional(text) }
+
 /** A coordinator's jobs. */
 export const JOB_SCHEMAS = {
   job,
@@ -349,6 +354,12 @@ export const JOB_SCHEMAS = {
   result: files,
   partial: files,
   cuts: opaque,
+  listing: object({
+    location: opaque,
+    objects: list(object({ key: optional(text), size: optional(number), version: optional(text) }))
+  }),
+  staged: object({ ...placed, size: number, delivered: optional(object(placed)) }),
+  'staging-area': object({ user: text, location: opaque, dueAt: optional(number), isSwept: flag }),
   removed: number,
   uncleaned: marker,
   'own-work': object({ worker: text, units }),

@@ -1,7 +1,10 @@
+import { DIRECT_WARNING } from '../../model/direct.ts'
 import { EARLY_FAILURE_WARNING, type JobView } from '../../model/job.ts'
 
 /** Warnings name the latest chunk that differed, so they change all the time. */
 const MAX_EARLY_WARNINGS = 6
+
+const URGENT = [EARLY_FAILURE_WARNING, DIRECT_WARNING]
 
 /** Selects the warnings of a job that its owner has not yet seen. */
 export class WarningFilter {
@@ -12,7 +15,7 @@ export class WarningFilter {
   urgent({ warnings = [], verification: { suspect, differences }, reuse }: JobView): readonly string[] {
     const areAllUrgent = suspect || differences !== undefined || reuse?.chunks !== undefined
     return warnings.filter(text => {
-      if (!areAllUrgent && !text.startsWith(EARLY_FAILURE_WARNING)) return false
+      if (!areAllUrgent && !URGENT.some(start => text.startsWith(start))) return false
       const [command] = /nightshift job update .*/.exec(text) ?? []
       const isNew =
         command === undefined

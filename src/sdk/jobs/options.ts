@@ -39,4 +39,6 @@ export interface JobOptions extends Pick<JobSettings, 'compare' | 'determinism' 
   readonly priority?: number
   readonly allowWasm?: boolean
   readonly allowPartial?: boolean
+  /** leave the data in its buckets */
+  readonly direct?: boolean
 }

@@ -218,6 +218,7 @@ export async function uploadJob(
         'priority',
         'allowWasm',
         'allowPartial',
+        'direct',
         'seed'
       ])
     }

@@ -12,11 +12,13 @@ import {
   CUTS,
   JOB_SPECS,
   JOBS,
+  LISTINGS,
   LONG_LISTS,
   LOOSE,
   OUTPUTS,
   PARTIAL_OUTPUTS,
   RESULTS,
+  STAGED,
   TAGS,
   TASK_SPECS,
   UNCLEANED
@@ -209,7 +211,7 @@ export async function eraseRemovedJobs(io: CoordinatorIo, signal: AbortSignal): 
       await deleteContent(io, intermediatesOf(io, id, source), used, signal)
       await deleteContent(io, listedOutputs(store, id), used, signal)
       await io.logs.remove(id)
-      for (const records of [RESULTS, LONG_LISTS, CHUNKS, BATCHES, OUTPUTS, PARTIAL_OUTPUTS])
+      for (const records of [RESULTS, LONG_LISTS, CHUNKS, BATCHES, OUTPUTS, PARTIAL_OUTPUTS, LISTINGS, STAGED])
         await deleteRecords(io, records, id, signal)
       await store.batch([UNCLEANED, CUTS, OUTPUTS, TASK_SPECS, JOB_SPECS].map(records => records.delete(id)))
       io.log.info({ job: id }, 'a job was removed')
@@ -323,6 +325,8 @@ export async function jobDiskUsage(io: CoordinatorIo, record: JobRecord): Promis
   const sizes = new Map<string, number>()
   for await (const { sha256, size } of neededBy(io, record)) sizes.set(sha256, size)
   for await (const { sha256, size } of listedOutputs(io.store, record.id)) sizes.set(sha256, size)
+  if (record.direct !== undefined)
+    for (const sha256 of sizes.keys()) if (!(await io.blobs.has(sha256))) sizes.delete(sha256)
   return [...sizes.values()].reduce((sum, size) => sum + size, record.receipt?.size ?? 0)
 }
 

@@ -35,6 +35,7 @@ export function JobDetails({ job }: { job: ListedJob }) {
               }),
           ...(run?.removedAt === undefined ? {} : { 'Kept until': moment(run.removedAt) }),
           ...(destination === null ? {} : { Destination: destination.dataSourceDescriptor }),
+          ...(run?.direct === undefined ? {} : { Data: 'stays in its buckets' }),
           ...(run?.receipt === undefined
             ? {}
             : {

@@ -1,4 +1,4 @@
-import { Progress, SegmentedControl, Select, Stack, Text, TextInput } from '@mantine/core'
+import { Checkbox, Progress, SegmentedControl, Select, Stack, Text, TextInput } from '@mantine/core'
 import { useDebouncedValue } from '@mantine/hooks'
 import { useQuery } from '@tanstack/react-query'
 import { useState } from 'react'
@@ -8,7 +8,7 @@ import { useApiQuery } from '../../data.ts'
 import { DropFiles } from '../../parts/drop-files.tsx'
 import { FailureNotice, MutedText } from '../../parts/states.tsx'
 import { bytes, countOf } from '../../format.ts'
-import { type Draft, isAddress, movedTo } from './draft.ts'
+import { type Draft, isAddress, isBucketAddress, movedTo } from './draft.ts'
 import type { SentFiles } from './sent-files.ts'
 
 interface DataProps {
@@ -88,6 +88,36 @@ function RemoteInput({ address, secret, onChange }: RemoteInputProps) {
       )}
       {isAddress(address) && <SourceProbe address={address} secret={secret} />}
     </>
+  )
+}
+
+interface OutputProps {
+  readonly draft: Pick<Draft, 'destination' | 'config'>
+  readonly onChange: (change: Partial<Draft>) => void
+}
+
+/** Where the output of a job with a bucket input goes. */
+export function BucketOutput({ draft: { destination = '', config }, onChange }: OutputProps) {
+  const { direct, ...others } = config
+  const isValid = isBucketAddress(destination)
+  return (
+    <Stack gap="md" mt="md">
+      <TextInput
+        label="Output URL"
+        description="A directory in a bucket, written with the same secret. Leave empty to keep the output here"
+        placeholder="s3://, gs:// or az://"
+        error={destination === '' || isValid ? undefined : 'Must start with s3://, gs:// or az://'}
+        value={destination}
+        onChange={event => onChange({ destination: event.currentTarget.value.trim() })}
+      />
+      <Checkbox
+        label="Leave the data in its buckets"
+        description="For a job larger than this coordinator's disk. Results wait in .nightshift-staging/ there"
+        disabled={!isValid}
+        checked={isValid && direct === true}
+        onChange={event => onChange({ config: event.currentTarget.checked ? { ...others, direct: true } : others })}
+      />
+    </Stack>
   )
 }
 

@@ -24,6 +24,8 @@ export interface Draft {
   readonly address: string
   /** id of the secret for `address` */
   readonly secret: string
+  /** URL in a bucket for the output, with the same secret; default: it stays on the coordinator */
+  readonly destination?: string
   /** the job whose results are taken over */
   readonly reuse?: string | undefined
 }
@@ -125,9 +127,20 @@ export const JOB_LIMITS_FORM: JsonSchema = {
 /** Whether this is a URL that the coordinator can fetch. */
 export const isAddress = (text: string): boolean => /^(s3|gs|az|https?):\/\/[^/]/.test(text)
 
+export const isBucketAddress = (text = ''): boolean => /^(s3|gs|az):\/\/[^/]/.test(text)
+
+/** The destination that applies, and the settings that go with it. A copied job has `direct`, but no destination. */
+function outputOf({ address, destination, config }: Pick<Draft, 'address' | 'destination' | 'config'>) {
+  if (isBucketAddress(address) && isBucketAddress(destination)) return { destination, config }
+  const { direct: _, ...rest } = config
+  return { destination: undefined, config: rest }
+}
+
 /** @param app the app to run; for a command, its generated app */
 export function bodyOf({ name, kind, command, ...draft }: Draft, app: string, files: readonly SentFile[]): object {
-  const { template, partitioner, assembler, params, config, address, secret } = draft
+  const { template, partitioner, assembler, params, address, secret } = draft
+  const { destination, config } = outputOf(draft)
+  const secretId = secret === '' ? undefined : secret
   const title = name === '' ? command.trim().split('\n', 1)[0]?.slice(0, 80) : name
   return {
     app,
@@ -140,7 +153,8 @@ export function bodyOf({ name, kind, command, ...draft }: Draft, app: string, fi
     ...(kind === 'command' || template === '' ? {} : { templateId: template }),
     ...(draft.reuse === undefined ? {} : { reuse: draft.reuse }),
     ...(files.length === 0 ? {} : { files }),
-    ...(isAddress(address) ? { dataSource: locationOf(address, secret === '' ? undefined : secret) } : {})
+    ...(isAddress(address) ? { dataSource: locationOf(address, secretId) } : {}),
+    ...(destination === undefined ? {} : { dataDestination: locationOf(destination, secretId) })
   }
 }
 
@@ -149,7 +163,8 @@ const LIKE_JSON = /^\s*(["[{]|([-+.\deE]+|true|false|null)\s*$)/
 
 /** The equivalent CLI command. */
 export function commandOf(draft: Draft, files: readonly File[]): string {
-  const { name, kind, command, app, partitioner, assembler, params, config, address, secret } = draft
+  const { name, kind, command, app, partitioner, assembler, params, address, secret } = draft
+  const { destination, config } = outputOf(draft)
   // Another user's job or template may give a local path as URL or block, which the CLI would upload.
   const input = isAddress(address) ? [quotedForPasting(address)] : files.map(file => quotedForPasting(file.name))
   const block = (tag: string, missing: string): string => (/^[\w-][\w@:.-]*$/.test(tag) ? tag : missing)
@@ -180,6 +195,7 @@ export function commandOf(draft: Draft, files: readonly File[]): string {
     ),
     ...(draft.reuse === undefined ? [] : [`--reuse ${draft.reuse}`]),
     ...input.map(file => `--input ${file}`),
+    ...(destination === undefined ? [] : [`--out ${quotedForPasting(destination)}`]),
     ...(!isAddress(address) || secret === '' ? [] : [`--secret ${quotedForPasting(secret)}`])
   ].join(' \\\n  ')
 }

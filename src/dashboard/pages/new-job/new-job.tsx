@@ -16,11 +16,12 @@ import {
   draftOf,
   EMPTY,
   isAddress,
+  isBucketAddress,
   JOB_LIMITS_FORM,
   defaultPartitioning,
   dataSourceFields
 } from './draft.ts'
-import { DataInput } from './data.tsx'
+import { BucketOutput, DataInput } from './data.tsx'
 import { PlanOf } from './plan.tsx'
 import { SaveTemplate } from './save-template.tsx'
 import { useSentFiles } from './sent-files.ts'
@@ -145,7 +146,10 @@ function Form({ apps, engines, templates, first }: FormProps) {
     )
     setIsStarting(false)
   }
-  const isReady = chosen !== '' && !input.isSending && (draft.address === '' || isAddress(draft.address))
+  const hasBadOutput =
+    isBucketAddress(draft.address) && Boolean(draft.destination) && !isBucketAddress(draft.destination)
+  const isReady =
+    chosen !== '' && !input.isSending && (draft.address === '' || isAddress(draft.address)) && !hasBadOutput
   return (
     <>
       <PageHead
@@ -208,6 +212,7 @@ function Form({ apps, engines, templates, first }: FormProps) {
             </Panel>
             <Panel title="Data">
               <DataInput draft={draft} input={input} onFiles={chooseFiles} onAddress={changeAddress} />
+              {isBucketAddress(draft.address) && <BucketOutput draft={draft} onChange={change} />}
             </Panel>
             <Panel title="Partitioning and assembly">
               <SimpleGrid cols={{ base: 1, sm: 2 }} spacing="lg">

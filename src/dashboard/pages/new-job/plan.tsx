@@ -4,7 +4,7 @@ import type { JobPlan } from '../../../coordinator/reports/plan.ts'
 import { requestApi, isWithoutChunks } from '../../connection.ts'
 import { StatTile } from '../../parts/shell.tsx'
 import { QueryView, MutedText, sentence } from '../../parts/states.tsx'
-import { byc, count, countOf, duration } from '../../format.ts'
+import { byc, bytes, count, countOf, duration } from '../../format.ts'
 import { reuseLines } from '../../../model/reuse.ts'
 import { sharedAddressText } from '../../../model/shared-address.ts'
 import { tabSupportText } from '../../../model/tab-support.ts'
@@ -31,7 +31,7 @@ export function PlanOf({ body, hasData }: { body: object; hasData: boolean }) {
     return <MutedText>Add data to see the estimated time and cost.</MutedText>
   return (
     <QueryView of={plan}>
-      {({ placed, missing, chunks, eta, price, workers, chunk, reuse, sharedAddress, browserTabs }) => (
+      {({ placed, missing, chunks, eta, price, workers, chunk, reuse, sharedAddress, browserTabs, egress }) => (
         <>
           <div className="figures">
             <StatTile name="Chunks">{count(chunks.count)}</StatTile>
@@ -39,6 +39,13 @@ export function PlanOf({ body, hasData }: { body: object; hasData: boolean }) {
             <StatTile name="Est. cost">{byc(price.total.typical)}</StatTile>
           </div>
           {sharedAddress !== undefined && <MutedText>{sentence(sharedAddressText(sharedAddress))}</MutedText>}
+          {egress !== undefined && (
+            <MutedText>
+              It reads about {bytes(egress.bytes.typical)} from the bucket
+              {egress.isDirect ? ', and leaves its data there' : ''}.
+              {egress.refusal && ` ${sentence(egress.refusal.message)} ${sentence(egress.refusal.remedy ?? '')}`}
+            </MutedText>
+          )}
           {reuse !== undefined && <MutedText>{reuseLines(reuse).map(sentence).join(' ')}</MutedText>}
           <MutedText>
             {placed

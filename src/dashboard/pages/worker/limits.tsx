@@ -123,6 +123,11 @@ function Limits({ rules, save }: LimitsProps) {
                 onChange={value => change({ [setting]: typeof value === 'number' ? value : null })}
               />
             ))}
+            <Switch
+              label="Read and write the buckets of jobs directly"
+              checked={now.buckets}
+              onChange={event => change({ buckets: event.currentTarget.checked })}
+            />
           </Stack>
         </Panel>
         <Panel title="Coordinators and apps">
