@@ -30,8 +30,9 @@ if (first === undefined || first === 'python') await (await import('./python.ts'
 if (first === undefined || first === 'view') await (await import('./view.ts')).benchView(rest)
 if (first === undefined || first === 'transfer') await (await import('./transfer/main.ts')).benchTransfer(rest)
 if (first === 'volunteers') await (await import('./volunteers.ts')).benchVolunteers(rest)
+if (first === 'buckets') await (await import('./buckets.ts')).benchBuckets(rest)
 if (first === 'churn') await (await import('./churn.ts')).benchChurn(rest)
-if (!['churn', 'native', 'map', 'python', 'transfer', 'view'].includes(first ?? '')) {
+if (!['buckets', 'churn', 'native', 'map', 'python', 'transfer', 'view'].includes(first ?? '')) {
   for (const [name, bench] of Object.entries(BENCHES)) {
     if (first === undefined || first === name || rest.includes(name)) printMeasurements(await bench())
   }

@@ -11,7 +11,7 @@ import type { StorageCredentials } from '../../src/data/sources/locations.ts'
 /** Install directory of scripts/data-servers. */
 const CACHE = resolve('node_modules/.cache/nightshift')
 
-function installed(name: string, ...places: readonly string[]): string | undefined {
+export function installed(name: string, ...places: readonly string[]): string | undefined {
   const folders = [...(process.env['PATH'] ?? '').split(delimiter), ...places.map(place => join(CACHE, place))]
   return folders.map(folder => join(folder, name)).find(existsSync)
 }
@@ -22,6 +22,9 @@ export const SERVERS = {
   gcs: installed('gcp-storage-emulator', 'google/bin'),
   azure: installed('azurite-blob', 'azurite/node_modules/.bin')
 } as const
+
+/** Keeps MinIO from contacting its maker. */
+export const QUIET_MINIO = { MINIO_UPDATE: 'off', MINIO_CALLHOME_ENABLE: 'off', MINIO_BROWSER: 'off' }
 
 export const NOT_INSTALLED_HINT = 'is not installed: run scripts/data-servers'
 
@@ -51,7 +54,12 @@ export async function startDataServer(
       // MinIO treats subdirectories as buckets.
       await mkdir(join(dir, 'data'), { recursive: true })
       const login = { accessKey: 'tester', secretKey: 'a-secret-of-the-tests', params: { endpoint: url } }
-      const env = { MINIO_ROOT_USER: login.accessKey, MINIO_ROOT_PASSWORD: login.secretKey, MINIO_REGION: region }
+      const env = {
+        ...QUIET_MINIO,
+        MINIO_ROOT_USER: login.accessKey,
+        MINIO_ROOT_PASSWORD: login.secretKey,
+        MINIO_REGION: region
+      }
       const close = await run(kind, ['server', dir, '--address', `127.0.0.1:${port}`, '--quiet'], url, env)
       return { url, login, close }
     }

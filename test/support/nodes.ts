@@ -101,6 +101,11 @@ export class Api {
     return new Api(url, token)
   }
 
+  /** A client that connects to another address, such as a forwarded port. */
+  through(forward: (url: string) => string): Api {
+    return new Api(forward(this.#url), this.#token)
+  }
+
   /** A client that uses another user's API key. */
   as(key: string): Api {
     return new Api(this.#url, key)
