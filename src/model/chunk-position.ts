@@ -1,5 +1,5 @@
 import type { Block } from './block.ts'
-import type { EngineChoice } from './job.ts'
+import { type EngineChoice, isBuiltin } from './job.ts'
 
 interface Placement {
   readonly app: Block
@@ -12,6 +12,5 @@ interface Placement {
  * `replicate` differ only in their position: without it they would all be the same sample.
  */
 export function ignoresPosition({ app, partitioner }: Placement): boolean {
-  const isReplicated = partitioner !== undefined && 'builtin' in partitioner && partitioner.builtin === 'replicate'
-  return app.manifest.ignores_position === true && !isReplicated
+  return app.manifest.ignores_position === true && !isBuiltin(partitioner, 'replicate')
 }

@@ -128,6 +128,10 @@ export type Submission = Static<typeof SubmissionSchema>
 /** An engine of a job: built in, or a block. */
 export type EngineChoice = { readonly builtin: string } | { readonly block: Block }
 
+export function isBuiltin(engine: EngineChoice | undefined, name: string): boolean {
+  return engine !== undefined && 'builtin' in engine && engine.builtin === name
+}
+
 /** An assembler with its validated parameters. */
 export interface Assembly {
   readonly assembler: EngineChoice

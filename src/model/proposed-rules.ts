@@ -22,10 +22,14 @@ export function proposedRule(difference: Difference): ProposedRule | undefined {
 }
 
 /** Adds a rule for each difference to `rules`. Undefined if no rule accepts one of them. */
-export function withProposedRules(rules: CompareRules, differences: readonly Difference[]): CompareRules | undefined {
+export function withProposedRules(
+  rules: CompareRules,
+  differences: readonly Difference[],
+  propose = proposedRule
+): CompareRules | undefined {
   let all = rules
   for (const difference of differences) {
-    const proposed = proposedRule(difference)
+    const proposed = propose(difference)
     if (proposed === undefined) return undefined
     all = { ...all, [proposed.glob]: widened(all[proposed.glob] ?? {}, proposed.rule) }
   }

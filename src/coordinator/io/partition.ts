@@ -7,7 +7,7 @@ import { type Warn, Warnings } from '../../data/engines/warnings.ts'
 import type { Block, ByteRange, ChunkData, ProgramEngine } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { type FileRef, totalSize } from '../../model/files.ts'
-import type { JobSpec } from '../../model/job.ts'
+import { isBuiltin, type JobSpec } from '../../model/job.ts'
 import { newJobId } from '../../model/task.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { ChunkRef } from '../../model/pending-hash.ts'
@@ -249,8 +249,7 @@ async function* storedChunks(
   const step = io.steps.start(job.record.id, totalSize(spec.source))
   const { builtin } = spec.partitioner
   const note = async (notes: unknown): Promise<void> => {
-    if ('builtin' in spec.assembler && spec.assembler.builtin === builtin)
-      await io.store.batch([CUTS.put(job.record.id, notes)])
+    if (isBuiltin(spec.assembler, builtin)) await io.store.batch([CUTS.put(job.record.id, notes)])
   }
   try {
     yield* store(content, builtinChunks(io, job.record, builtin, { ...options, note }, step.count), signal)

@@ -7,6 +7,7 @@ import { whyNotDirect } from '../../model/direct.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { checkRelativePath } from '../../model/paths.ts'
 import {
+  isBuiltin,
   type Assembly,
   type AssemblyChange,
   type EngineChoice,
@@ -211,7 +212,7 @@ export async function resolveAssembly(
   { assembler: name, params: changed }: AssemblyChange
 ): Promise<Assembly | undefined> {
   if (name === undefined && changed?.assembler === undefined) return undefined
-  const isSame = name === undefined || ('builtin' in spec.assembler && spec.assembler.builtin === name)
+  const isSame = name === undefined || isBuiltin(spec.assembler, name)
   if (!isSame) {
     const engine = builtinEngines.assembler(name)
     if (engine === undefined)

@@ -1,6 +1,7 @@
-import { chmod, mkdir, readFile, rmdir, writeFile } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
+import { chmod, readFile, rmdir, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
 import type { EngineInfo } from './engine.ts'
+import { makeDirectories } from '../../fs/make-directories.ts'
 
 /** Prefix of a container's cgroup under the cgroupfs driver. */
 const GROUPS = { docker: 'docker/', podman: 'libpod_parent/libpod-' } as const
@@ -45,11 +46,7 @@ export class SocketLimits {
 }
 
 async function limitSockets(group: string, bytes: number): Promise<void> {
-  // not recursive: Node would retry forever where /sys has no cgroups mounted
-  for (const dir of [dirname(group), group])
-    await mkdir(dir).catch((error: unknown) => {
-      if ((error as NodeJS.ErrnoException).code !== 'EEXIST') throw error
-    })
+  makeDirectories(group)
   // a container reads its limits there
   await chmod(group, 0o755)
   await writeFile(join(group, 'memory.kmem.tcp.limit_in_bytes'), String(bytes), { flag: 'r+' })

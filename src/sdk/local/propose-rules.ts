@@ -2,7 +2,7 @@ import { ruleFinder } from '../../data/compare/rules.ts'
 import { compareRulesOf } from '../../model/job-comparison.ts'
 import { type Manifest, usesBuiltinComparator } from '../../model/block.ts'
 import { type CompareRules, DEFAULT_TOLERANCE, type Difference } from '../../model/comparison.ts'
-import { globOf, proposedRule, ruleForNoise, widened } from '../../model/proposed-rules.ts'
+import { globOf, proposedRule, ruleForNoise, widened, withProposedRules } from '../../model/proposed-rules.ts'
 import type { KeptRun, RunComparer } from './compare-runs.ts'
 
 /** Manifest fields under which an app's runs count as equal. */
@@ -45,19 +45,17 @@ const MAX_ROUNDS = 4
 
 /** The manifest's rules, with those that accept the runs. Undefined if some difference needs too much. */
 export async function acceptingRules(runs: RunsToCompare): Promise<CompareRules | undefined> {
+  const propose: typeof proposedRule = difference =>
+    LOG_NAME.test(difference.file) && runs.baseline.files.length > 1
+      ? { glob: globByName(difference.file), rule: { ignore: true } }
+      : proposedRule(difference)
   let rules = compareRulesOf(runs.manifest)
   for (let round = 0; round < MAX_ROUNDS; round++) {
     const differences = await differencesUnder(runs, rules)
     if (differences.length === 0) return rules
-    const before = JSON.stringify(rules)
-    for (const difference of differences) {
-      const { file } = difference
-      const isLog = LOG_NAME.test(file) && runs.baseline.files.length > 1
-      const proposed = isLog ? { glob: globByName(file), rule: { ignore: true } } : proposedRule(difference)
-      if (proposed === undefined) return undefined
-      rules = { ...rules, [proposed.glob]: widened(rules[proposed.glob] ?? {}, proposed.rule) }
-    }
-    if (JSON.stringify(rules) === before) break
+    const widenedRules = withProposedRules(rules, differences, propose)
+    if (widenedRules === undefined || JSON.stringify(widenedRules) === JSON.stringify(rules)) break
+    rules = widenedRules
   }
   return undefined
 }

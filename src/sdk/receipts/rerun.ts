@@ -35,6 +35,7 @@ import { approveOnce } from '../approval/approve.ts'
 import { networkCapabilities } from '../approval/capabilities.ts'
 import { hex } from '../../util/hex.ts'
 import { ignoresPosition } from '../../model/chunk-position.ts'
+import { isBuiltin } from '../../model/job.ts'
 
 /** Where to find a job's app and input for a rerun. */
 export interface RerunSources {
@@ -108,7 +109,7 @@ export async function rerunChunks(
     )
   const recipe = JSON.parse(recipeText) as JobRecipe
   const { lines } = sample
-  const isUnassembled = 'builtin' in recipe.assembler && recipe.assembler.builtin === 'passthrough'
+  const isUnassembled = isBuiltin(recipe.assembler, 'passthrough')
   const apps = [...new Set(lines.map(({ app = 0 }) => app))].map(appIndex => ({
     recipe: specOfApp(recipe, appIndex),
     lines: lines.filter(({ app = 0 }) => app === appIndex)

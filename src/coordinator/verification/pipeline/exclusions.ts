@@ -65,10 +65,11 @@ export function noteAppFailure(turn: Turn, { job, attempt: { worker } }: Attempt
  * than can collude. Forgers could otherwise remove the honest verifiers wherever the app really fails.
  */
 export function noteRunnable(turn: Turn, job: Job, chunk: Chunk): void {
-  for (const { worker, reason: why } of chunk.appFailures.length === 0 ? [] : attemptsIn(chunk, 'FAILED')) {
+  if (chunk.appFailures.length === 0) return
+  const finished = attemptsIn(chunk, 'COMMITTED', 'REVEALED', 'VERIFIED')
+  for (const { worker, reason: why } of attemptsIn(chunk, 'FAILED')) {
     if (!chunk.appFailures.includes(worker) || worker === turn.state.self) continue
     const tally = tallyOf(job, worker)
-    const finished = attemptsIn(chunk, 'COMMITTED', 'REVEALED', 'VERIFIED')
     const hosts = (tally.contradictedBy ??= new Set())
     for (const attempt of finished) hosts.add(hostOf(attempt))
     if (!finished.some(isAuthoritative) && hosts.size <= maxColluders(turn.state, job, chunk)) continue
