@@ -33,7 +33,13 @@ export async function buildTab(root, dist) {
       transform: { define: { 'import.meta.url': '"http://files.invalid/"' } }
     })
     const format = name === 'lender.js' ? 'esm' : 'iife'
-    const { output } = await bundle.write({ file: join(dir, name), format, strict: true, codeSplitting: false, minify: true })
+    const { output } = await bundle.write({
+      file: join(dir, name),
+      format,
+      strict: true,
+      codeSplitting: false,
+      minify: true
+    })
     await bundle.close()
     return output[0].moduleIds
   })

@@ -9,12 +9,13 @@ import { adoptApp, adoptSpec, specWithReplacementApp } from './job-app.ts'
 import { abortJob, setState } from './job-end.ts'
 import { applySettings, checkSettings, isComparisonChange, reuseRemedy } from './job-settings.ts'
 import { type Chunk, chunksAt, type Job } from './job-state.ts'
-import { advanceJob, findJob, indexChunks, startJob } from './jobs.ts'
+import { advanceJob, findJob, startJob } from './jobs.ts'
 import { requeue, resetChunk } from './scheduling/attempts.ts'
 import { hitFormerLimit } from './scheduling/task.ts'
 import { isJobPaused } from './scheduling/work-left.ts'
 import { clearStall, reviewStalled } from './stalled.ts'
 import type { Turn } from './turn.ts'
+import { indexChunks, uncountFailures } from './job-counts.ts'
 
 export function controlJob(turn: Turn, request: JobControl): void {
   const job = findJob(turn.state, request.jobId)
@@ -96,8 +97,7 @@ function forgetFailures(turn: Turn, job: Job, chunk: Chunk): void {
 
 /** Replaces chunks by fresh ones, which it returns. They must include all that have failed. */
 function restartChunks(turn: Turn, job: Job, isWanted: (chunk: Chunk) => boolean): readonly Chunk[] {
-  job.record.failed = 0
-  delete job.firstFailed
+  uncountFailures(job)
   return job.chunks.filter(isWanted).map(chunk => {
     // the receipt must account for all payments
     const fresh = { ...resetChunk(job, chunk), attempts: chunk.attempts.filter(isPaid) }

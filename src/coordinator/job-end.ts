@@ -20,6 +20,7 @@ import type { CoordinatorEvent } from './events.ts'
 import { enforceResultQuota } from './kept-results.ts'
 import { withRetry } from './remedies.ts'
 import { discardReused } from './reuse/adopt.ts'
+import { clearActive } from './job-counts.ts'
 
 /** Assembly is done. The output stays here, and is also delivered if the job has a destination. */
 export function onAssembled(
@@ -85,7 +86,7 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
   if (state === 'CANCELLED' || (state === 'COMPLETED' && job.record.failed > 0)) job.record.canRetry = true
   setState(turn, job, state)
   for (const chunk of chunksAt(job, job.needsAttempt)) job.chunks[chunk.index] = compactChunk(job, chunk)
-  job.active.clear()
+  clearActive(job)
   for (const key of turn.state.resultChecks)
     if (key.startsWith(`${job.record.id}/`)) turn.state.resultChecks.delete(key)
   for (const batch of job.live.batches.values()) discloseDraw(turn, job, batch)

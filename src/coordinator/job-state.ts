@@ -148,11 +148,6 @@ export function compactChunk({ record }: Job, chunk: Chunk): Chunk {
   return { ...newChunk(index, input, quorum), state, epoch, attempts, ...(app === undefined ? {} : { app }) }
 }
 
-/** Records the error of the job's lowest-numbered failed chunk. */
-export function noteFailure(job: Job, { index, error }: Chunk): void {
-  if (error !== undefined && index < (job.firstFailed?.index ?? Infinity)) job.firstFailed = { index, error }
-}
-
 /** Whether the result is stored but unpaid. A late result may still contradict it. */
 export function isStored(chunk: Chunk | undefined): chunk is Chunk & { readonly storedAt: number } {
   return chunk?.state === 'VERIFIED' && chunk.storedAt !== undefined
@@ -239,17 +234,17 @@ export interface JobRecord {
   /** own work not yet posted to the ledger, by worker */
   ownUncounted: Record<string, bigint>
 
-  // chunks
+  // chunks; job-counts.ts changes the counts
   chunkCount: number
   /** the default chunk size given to the partitioner, derived from the slots at the time */
   usualBytes?: number
-  failed: number
+  readonly failed: number
   /** chunks with a stored result, paid or not */
-  verified: number
+  readonly verified: number
   /** verified and paid */
-  decided: number
+  readonly decided: number
   /** those of them that were taken from another job, and why the others were not */
-  reused?: number
+  readonly reused?: number
   notReused?: ObstacleCounts
 
   /** recent measured run times */
@@ -261,8 +256,8 @@ export interface JobRecord {
   restartedChunk?: number
 
   // verification
-  executions: number
-  referenceRuns: number
+  readonly executions: number
+  readonly referenceRuns: number
   disputes: number
   /** strikes given for its results */
   strikes: number
@@ -270,7 +265,7 @@ export interface JobRecord {
   strangers: number
   readonly checks: { -readonly [key in keyof JobChecks]: JobChecks[key] }
   /** sum of the verified chunks' error probabilities, parts per million */
-  risk: number
+  readonly risk: number
   /** two reference runs of this chunk differed. `isReplaced`: a retry changed the app, and kept results of that one */
   nondeterministic?: { readonly chunk: number; readonly isReplaced?: true }
   /** two reference runs differed only in metadata, so the job got a tolerance of 0 */
@@ -287,7 +282,7 @@ export interface JobRecord {
   reusedFromDismissed?: readonly string[]
   /** notices about the latest workers that it excluded; see verification/restrictions.ts */
   excluded?: readonly { readonly worker: string; readonly terms: string; readonly text: string }[]
-  coverage?: Record<CoverageKind, number>
+  readonly coverage?: Readonly<Record<CoverageKind, number>>
   /** the batches that were accepted by a sample */
   samples?: readonly Samples[]
   /** penalized workers and hosts whose paid results await reverification */
@@ -366,21 +361,21 @@ export interface Job {
   /** when the job stopped making progress */
   idleSince?: number
 
-  // chunks, and their indexes by status
+  // chunks, and their indexes by status, which job-counts.ts changes
   chunks: Chunk[]
-  firstFailed?: Pick<Chunk, 'index' | 'error'>
+  readonly firstFailed?: Pick<Chunk, 'index' | 'error'>
   /** chunks from here on were never leased */
-  freshFrom: number
+  readonly freshFrom: number
   /** reused chunks after `freshFrom`, which it skips */
-  readonly reusedAhead: Set<number>
+  readonly reusedAhead: ReadonlySet<number>
   /** need one more attempt, oldest first */
-  needsAttempt: Set<number>
+  readonly needsAttempt: ReadonlySet<number>
   /** have an open attempt */
-  active: Set<number>
+  readonly active: ReadonlySet<number>
   /** have a stored result that is not paid yet, oldest first */
-  readonly unpaid: Set<number>
+  readonly unpaid: ReadonlySet<number>
   /** unpaid, with a commitment that may still be revealed */
-  readonly late: Set<number>
+  readonly late: ReadonlySet<number>
   /** total price of the unpaid chunks, excluding own workers, units */
   owed: bigint
   readonly runningHolds: RunningHolds

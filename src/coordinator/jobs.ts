@@ -4,7 +4,6 @@ import { type ChunkRef, hasProvisionalKey } from '../model/pending-hash.ts'
 import { predecessorPending, type Readiness } from '../model/pipeline.ts'
 import { Median } from '../util/median.ts'
 import { policyOf } from '../verification/worker-reputation.ts'
-import { attemptsIn } from './attempt.ts'
 import { reviewEarlyFailure } from './verification/pipeline/early-failure.ts'
 import type { CoordinatorEvent, FetchedInput } from './events.ts'
 import { continueIngest } from './ingest.ts'
@@ -13,16 +12,16 @@ import { abortJob, failJob, setState } from './job-end.ts'
 import { checkFunds } from './billing/funds.ts'
 import { settleJob } from './billing/settlement.ts'
 import { firstQuorum } from './scheduling/attempts.ts'
-import { attemptsWanted } from './scheduling/eligibility.ts'
 import { expectHosts } from './verification/collusion/missing-hosts.ts'
-import { learnFromEarlierJobs, skipReused } from './scheduling/work-left.ts'
-import { isStored, type Job, type JobRecord, newChunk } from './job-state.ts'
+import { learnFromEarlierJobs } from './scheduling/work-left.ts'
+import { type Job, type JobRecord, newChunk } from './job-state.ts'
 import type { CoordinatorState } from './state.ts'
 import { CHUNKS, JOB_SPECS, TASK_SPECS } from './tables.ts'
 import type { Turn } from './turn.ts'
 import { RunningHolds } from './running-holds.ts'
 import { newLiveState } from './live-state.ts'
 import { discardReused, noteSharedSeed } from './reuse/adopt.ts'
+import { indexChunks } from './job-counts.ts'
 
 /**
  * Starts a job. Funds are taken as chunks are leased. Idempotent, so a client can resubmit after an outage.
@@ -213,25 +212,4 @@ export function newJob(record: JobRecord): Job {
     durations: new Median(31, record.runMs),
     recentDone: []
   }
-}
-
-/** Rebuilds the indexes of a job from the states of its chunks. */
-export function indexChunks(job: Job): void {
-  job.freshFrom = 0
-  job.needsAttempt.clear()
-  job.active.clear()
-  job.late.clear()
-  job.reusedAhead.clear()
-  let lastTouched = -1
-  for (const chunk of job.chunks)
-    if (chunk.epoch > 0 || (chunk.state !== 'PENDING' && chunk.state !== 'DECIDED')) lastTouched = chunk.index
-  for (const chunk of job.chunks) {
-    const { index } = chunk
-    if (chunk.state === 'ACTIVE' || (chunk.state === 'VERIFIED' && !isStored(chunk))) job.active.add(index)
-    if (index <= lastTouched && attemptsWanted(chunk) > 0) job.needsAttempt.add(index)
-    if (index > lastTouched && chunk.state === 'DECIDED') job.reusedAhead.add(index)
-    if (isStored(chunk) && attemptsIn(chunk, 'COMMITTED').length > 0) job.late.add(index)
-  }
-  job.freshFrom = lastTouched + 1
-  skipReused(job)
 }

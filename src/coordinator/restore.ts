@@ -12,12 +12,12 @@ import { jobEnded, jobFinal } from '../model/states.ts'
 import { attemptKey } from '../model/task.ts'
 import { openAttempts } from './attempt.ts'
 import { requestJobReceipt } from './job-end.ts'
-import { indexChunks, newJob, restartPartition } from './jobs.ts'
+import { newJob, restartPartition } from './jobs.ts'
 import { loadChannels } from './billing/receipts.ts'
 import { addUnpaid, notePaid } from './billing/settlement.ts'
 import { endAttempt } from './scheduling/attempts.ts'
 import { countHosts } from './verification/collusion/missing-hosts.ts'
-import { type Chunk, chunksAt, idOf, compactChunk, isStored, type Job, noteFailure } from './job-state.ts'
+import { type Chunk, chunksAt, idOf, compactChunk, isStored, type Job } from './job-state.ts'
 import { type KnownMachine, type CoordinatorConfig, type CoordinatorState, RECONNECT_GRACE_MS } from './state.ts'
 import {
   BATCHES,
@@ -51,6 +51,7 @@ import { askForReveals } from './verification/pipeline/reveal-requests.ts'
 import { newWorker } from './workers.ts'
 import { lastChange, type WorkerReputation } from '../verification/worker-reputation.ts'
 import { lastSeenAt, progressMs } from './scheduling/absence.ts'
+import { indexChunks, noteFailure } from './job-counts.ts'
 
 /** The identity of a coordinator, and the random id of this start. */
 interface BootIdentity {

@@ -139,7 +139,7 @@ function decide(
     ...fields
   }
   job.chunks.push(chunk)
-  job.active.add(0)
+  ;(job.active as Set<number>).add(0)
   const before = snapshot(job, chunk)
   const plan = by(state, job, chunk, NOW)
   expect(snapshot(job, chunk)).toBe(before)

@@ -33,7 +33,7 @@ describe('a coordinator after an outage', () => {
         expiresAt: loadedAt + ttl
       }
     ]
-    job.active.add(0)
+    ;(job.active as Set<number>).add(0)
     // Longer than the task timeout.
     const outageMs = 3_600_000
     const startedAt = loadedAt + outageMs
@@ -76,7 +76,7 @@ describe('a coordinator after an outage', () => {
         reveal: { lost: 0 }
       }
     ]
-    job.late.add(0)
+    ;(job.late as Set<number>).add(0)
     handleCoordinatorEvent(new Turn(state, startedAt), { kind: 'start' })
     handleCoordinatorEvent(new Turn(state, startedAt + 30_000), { kind: 'tick' })
     handleCoordinatorEvent(new Turn(state, startedAt + 30_000), { kind: 'peer-up', peer: 'w2', role: 'worker' })

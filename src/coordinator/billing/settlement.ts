@@ -20,6 +20,7 @@ import { workerPolicy } from '../worker-policy.ts'
 import { poolFact } from '../scheduling/pool-scans.ts'
 import { addOwnWork, takeOwnWork } from './own-work.ts'
 import { addDonation } from './donations.ts'
+import { countPaid, setUnpaid } from '../job-counts.ts'
 
 /** Maximum delay before a verified result is paid. */
 export const SETTLE_AFTER_MS = 15 * 60_000
@@ -191,7 +192,7 @@ function minRunMs({ leasedAt, commitment, ahead }: Attempt): number {
 
 /** Queues a stored chunk for payment. */
 export function addUnpaid(state: CoordinatorState, job: Job, chunk: Chunk): void {
-  job.unpaid.add(chunk.index)
+  setUnpaid(job, chunk, true)
   for (const attempt of attemptsToPay(chunk)) oweWorker(state, job, attempt)
 }
 
@@ -205,7 +206,8 @@ export function oweWorker(state: CoordinatorState, job: Job, attempt: Attempt): 
 
 /** Dequeues a chunk that was paid or revoked. */
 export function removeUnpaid(state: CoordinatorState, job: Job, chunk: Chunk): void {
-  if (!job.unpaid.delete(chunk.index)) return
+  if (!job.unpaid.has(chunk.index)) return
+  setUnpaid(job, chunk, false)
   for (const { worker, price } of attemptsToPay(chunk)) {
     const left = (state.unpaid.get(worker) ?? 0n) - price
     if (left > 0n) state.unpaid.set(worker, left)
@@ -271,7 +273,7 @@ function settleChunks(turn: Turn, job: Job, chunks: readonly Chunk[]): void {
       else if (attempt.holdId !== '') addDonation(turn, attempt.worker, donatedMs(job, attempt))
     }
     setChunkState(job, chunk, 'DECIDED')
-    record.decided++
+    countPaid(job)
     notePaid(turn.state, job, chunk)
     turn.saveChunk(job, chunk)
   }

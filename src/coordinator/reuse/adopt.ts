@@ -10,6 +10,7 @@ import type { Turn } from '../turn.ts'
 import { countCoverage } from '../verification/pipeline/coverage.ts'
 import { MAX_DISTRUSTED_WORKERS } from '../../model/job.ts'
 import type { CoordinatorState } from '../state.ts'
+import { countReused, uncountAllReused } from '../job-counts.ts'
 
 export function adoptResults(
   turn: Turn,
@@ -28,10 +29,7 @@ export function adoptResults(
     countCoverage(job, chunk, coverage === 'proven' && samples === undefined ? 'unverified' : coverage)
     turn.saveChunk(job, chunk)
     turn.write(RESULTS.put([record.id, index], files))
-    record.verified++
-    record.decided++
-    record.reused = (record.reused ?? 0) + 1
-    record.risk += result.risk
+    countReused(job, chunk)
     notePaid(turn.state, job, chunk)
     noteDismissed(turn.state, record, chunk)
   }
@@ -59,15 +57,10 @@ export function discardReused(turn: Turn, job: Job): void {
     turn.saveChunk(job, pending)
     turn.write(RESULTS.delete([record.id, chunk.index]))
   }
-  Object.assign(record, { verified: 0, decided: 0, risk: 0 })
-  delete record.reused
+  uncountAllReused(job)
   delete record.reusedFromDismissed
-  delete record.coverage
   delete record.samples
   job.paidChunks.clear()
-  // a restart has indexed them as done
-  job.freshFrom = 0
-  job.reusedAhead.clear()
 }
 
 /** A job's receipt discloses the seed that it took over, which may also draw the audits of a retry of the other job. */

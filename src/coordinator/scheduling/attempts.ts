@@ -19,20 +19,20 @@ import {
   openAttempts
 } from '../attempt.ts'
 import { currentAppIndex } from '../job-app.ts'
-import { type Chunk, type AttemptContext, idOf, type Job, newChunk, noteFailure } from '../job-state.ts'
+import { type Chunk, type AttemptContext, idOf, type Job, newChunk } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 import { LONG_LISTS } from '../tables.ts'
 import type { Turn } from '../turn.ts'
 import { noteMissed } from '../verification/collusion/unable-hosts.ts'
 import { slotsOf, wakeWorker } from '../workers.ts'
 import { chunkNumericClass } from '../verification/comparability.ts'
-import { attemptsWanted } from './eligibility.ts'
 import { earnLeases } from './lease-quota.ts'
 import { reputationOf } from '../verification/trust.ts'
 import { dropCheckpoint } from '../checkpoints.ts'
 import { recordEnd } from '../lost-time.ts'
 import { isAbsent } from './absence.ts'
 import { failedChunkRemedy } from '../remedies.ts'
+import { countFailed, indexOpenChunk } from '../job-counts.ts'
 
 /** Finds an open attempt of this worker. A message about any other is stale. */
 export function findAttempt(
@@ -222,10 +222,7 @@ export function requeue(turn: Turn, job: Job, chunk: Chunk): void {
   if (chunk.state === 'DECIDED' || chunk.state === 'FAILED' || chunk.state === 'VERIFIED') return
   const isActive = chunk.audit === 'trusted' || openAttempts(chunk).length > 0
   setChunkState(job, chunk, isActive ? 'ACTIVE' : 'PENDING')
-  if (isActive) job.active.add(chunk.index)
-  else job.active.delete(chunk.index)
-  if (attemptsWanted(chunk) > 0) job.needsAttempt.add(chunk.index)
-  else job.needsAttempt.delete(chunk.index)
+  indexOpenChunk(job, chunk)
 }
 
 export function setChunkState(job: Job, chunk: Chunk, to: ChunkState): void {
@@ -261,10 +258,7 @@ export function failChunk(turn: Turn, job: Job, chunk: Chunk, code: ReasonCode, 
     message: `${code}: ${message}`,
     remedy: failedChunkRemedy(job.record, chunk, code)
   }
-  job.needsAttempt.delete(chunk.index)
-  job.active.delete(chunk.index)
-  noteFailure(job, chunk)
-  job.record.failed++
+  countFailed(job, chunk)
   turn.saveChunk(job, chunk)
 }
 

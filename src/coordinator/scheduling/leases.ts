@@ -17,7 +17,6 @@ import type { Turn } from '../turn.ts'
 import { slotsOf } from '../workers.ts'
 import { comparesByClass, workerClass } from '../verification/comparability.ts'
 import { decisiveClasses } from '../verification/collusion/decisive-classes.ts'
-import { attemptsWanted } from './eligibility.ts'
 import { MIN_DURATION_SAMPLES, estimateOf, valuePerMs, workMs } from './estimates.ts'
 import { spendLease } from './lease-quota.ts'
 import { countHosts } from '../verification/collusion/missing-hosts.ts'
@@ -32,6 +31,7 @@ import { currentRevision } from './task.ts'
 import { chunkSeed } from './chunk-seed.ts'
 import { ignoresPosition } from '../../model/chunk-position.ts'
 import { machineTraits, pinnedCpus } from '../verification/machine-traits.ts'
+import { countRun, indexOpenChunk } from '../job-counts.ts'
 
 /** A job that could lease chunks in this turn. */
 interface SchedulableJob extends WaitingJob {
@@ -188,10 +188,8 @@ export function lease(
   holdPayment(turn, job, id, attempt)
   chunk.attempts = [...chunk.attempts, attempt]
   chunk.state = moveChunk(`${job.record.id}/${chunk.index}`, chunk.state, 'ACTIVE')
-  job.active.add(chunk.index)
-  if (attemptsWanted(chunk) > 0) job.needsAttempt.add(chunk.index)
-  else job.needsAttempt.delete(chunk.index)
-  job.record.executions++
+  indexOpenChunk(job, chunk)
+  countRun(job, false)
   worker.inFlight.add(attemptKey(id), chunk.input.sha256, slotsOf(worker), turn.now, workMs(job))
   turn.saveChunk(job, chunk)
   turn.send(worker.peer, {

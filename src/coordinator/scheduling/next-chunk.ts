@@ -22,7 +22,8 @@ import {
 } from '../verification/collusion/unproven-workers.ts'
 import { factsOf, hasRunsLeft } from '../verification/collusion/turn-facts.ts'
 import { outlastsWorker } from './lifetime.ts'
-import { hasFreshChunk, isAtParallelLimit, takeFreshChunk } from './work-left.ts'
+import { hasFreshChunk, isAtParallelLimit } from './work-left.ts'
+import { takeFreshChunk } from '../job-counts.ts'
 
 /** Started chunks examined for a worker before it gets a fresh one. */
 const LOOK_AHEAD = 128

@@ -2,7 +2,7 @@ import { compareClaims, type Claim } from '../../market/job-queue.ts'
 import { jobEnded } from '../../model/states.ts'
 import { Median } from '../../util/median.ts'
 import { plannedReplicas } from '../verification/policy.ts'
-import type { Chunk, Job } from '../job-state.ts'
+import type { Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import { slotsOf } from '../workers.ts'
 import { paceOf, workMs } from './estimates.ts'
@@ -103,16 +103,6 @@ export function isAtParallelLimit(job: Job): boolean {
 /** Whether the job is paused and has finished the chunks that it had begun. */
 export function isDormant(job: Job): boolean {
   return isJobPaused(job) && job.active.size === 0
-}
-
-export function takeFreshChunk(job: Job): Chunk {
-  const chunk = job.chunks[job.freshFrom++] as Chunk
-  skipReused(job)
-  return chunk
-}
-
-export function skipReused(job: Job): void {
-  while (job.reusedAhead.delete(job.freshFrom)) job.freshFrom++
 }
 
 function freshChunks({ chunks, freshFrom, reusedAhead }: Job): number {

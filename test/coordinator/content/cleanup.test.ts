@@ -295,7 +295,7 @@ describe('job cleanup', () => {
     const [chunk] = job.chunks
     if (chunk === undefined) throw new Error('the job has no chunk')
     await bench.io.store.batch([CHUNKS.put(['j-old', 0], { ...chunk, state: 'FAILED' })])
-    job.record.failed = 1
+    Object.assign(job.record, { failed: 1 })
     await removeJobContent(bench.io, [job], never)
     expect(await bench.has(input)).toBe(true)
   })

@@ -143,7 +143,7 @@ describe('per-host disk quota for unchecked results', () => {
     bench.onPost = event => handleCoordinatorEvent(new Turn(state, bench.now), event)
     const [{ job, chunk }] = (await sent('abc', { network: 'honest' })) as [AttemptContext]
     Object.assign(state.config, { platforms: [job.needs.platform, 'host'] })
-    job.active.add(chunk.index)
+    ;(job.active as Set<number>).add(chunk.index)
     job.live.resultChecksDue.set(chunk.index, 0)
     const stateLater = (): unknown => {
       for (const ms of [0, 2000]) reviewStalled(new Turn(state, bench.now + ms), job)

@@ -273,14 +273,14 @@ describe('RevealInbox', () => {
     if (job === undefined) throw new Error('the job is gone')
     const files = Array.from({ length: 100_000 }, () => ({ path: 'a', size: 0, sha256: 'a'.repeat(64) }))
     for (const chunk of job.chunks) {
-      job.active.add(chunk.index)
+      ;(job.active as Set<number>).add(chunk.index)
       for (const attempt of chunk.attempts)
         if (chunk.index !== 3) attempt.result = { value: attempt.worker, files, attestation: '' }
     }
     receive('w1', reveal('w1', 3))
     await posted('reveal-lost', 1)
     expect(fetched).toEqual([])
-    job.active.clear()
+    ;(job.active as Set<number>).clear()
     receive('w1', reveal('w1', 3))
     await posted('message', 1)
     expect(fetched).toEqual(['w1'])
@@ -291,7 +291,7 @@ describe('RevealInbox', () => {
     const path = 'ā'.repeat(1024)
     const files = Array.from({ length: 8191 }, () => ({ path, size: 0, sha256: 'a'.repeat(64) }))
     for (const chunk of job.chunks) {
-      job.active.add(chunk.index)
+      ;(job.active as Set<number>).add(chunk.index)
       for (const attempt of chunk.attempts)
         if (chunk.index !== 3) attempt.result = { value: attempt.worker, files, attestation: '' }
     }

@@ -29,7 +29,7 @@ it.each([
   for (let index = 0; index < lists; index++) {
     const shown: Attempt = { ...LEASE, worker: 'hoarder', epoch: 2, state: 'REVEALED', result }
     job.chunks[index] = { ...newChunk(index, FILE, 2), attempts: [...workers.map(asked), shown] }
-    job.active.add(index)
+    ;(job.active as Set<number>).add(index)
   }
   const inbox = new RevealInbox(bench.io)
   const files = Array.from({ length }, (_, i) => ({ path: `f${i}`, content: refToWire(FILE) }))
@@ -55,7 +55,7 @@ it("a host's undecided files in one user's job do not block its results for othe
   const bytes = new Uint8Array(32)
   for (const job of jobs) {
     job.chunks[0] = { ...newChunk(0, FILE, 2), attempts: [asked('honest', 0), ...(job === jobs[0] ? [shown] : [])] }
-    job.active.add(0)
+    ;(job.active as Set<number>).add(0)
     const attempt = { jobId: job.record.id, chunk: 0, epoch: 0 }
     const reveal = { attempt, resultHash: bytes, nonce: bytes, exitCode: 0, files, attestation: bytes }
     inbox.receive({ peer: 'honest', messages: [{ reveal }] })
@@ -73,7 +73,7 @@ it('recounts undecided files only when a host may be over quota', async () => {
   const shown: Attempt = { ...LEASE, worker: 'other', epoch: 20, state: 'REVEALED', result }
   const attempts = Array.from({ length: 20 }, (_, epoch) => asked('worker', epoch))
   job.chunks[0] = { ...newChunk(0, FILE, 2), attempts: [...attempts, shown] }
-  job.active.add(0)
+  ;(job.active as Set<number>).add(0)
   const counts = vi.fn(() => job.active.values())
   job.active[Symbol.iterator] = counts
   const inbox = new RevealInbox(bench.io)
@@ -101,7 +101,7 @@ it('reserves a bounded list quota for allowlisted workers', async () => {
     for (let taken = 0; ; taken++) {
       const chunk = job.chunks.length
       job.chunks[chunk] = { ...newChunk(chunk, FILE, 2), attempts: [{ ...asked(worker, 0), trusted }] }
-      job.active.add(chunk)
+      ;(job.active as Set<number>).add(chunk)
       const attempt = { jobId: JOB, chunk, epoch: 0 }
       const reveal = { attempt, resultHash: bytes, nonce: bytes, exitCode: 0, files, attestation: bytes }
       new RevealInbox(bench.io).receive({ peer: worker, messages: [{ reveal }] })

@@ -45,7 +45,7 @@ it('false failures by accomplices do not exhaust the retries of a dispute', () =
 it('false failures do not end a dispute in a failing job while other hosts rebid', () => {
   const { net, job, chunk } = disputeWith(() => false)
   net.run(10_000, () => chunk.attempts.length > 2)
-  job.record.failed = 1
+  Object.assign(job.record, { failed: 1 })
   chunk.appFailures = ['earlier']
   job.live.round = openRound(9, net.now, [...job.live.awards.keys()])
   job.live.awards.clear()

@@ -4,6 +4,7 @@ import { UNPROVEN_SHARE } from '../../../src/verification/worker-reputation.ts'
 import { disconnectWorkers, proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import { attackUnprovenPool, throwawayKeys } from '../throwaway-keys.ts'
+import { takeFreshChunk } from '../../../src/coordinator/job-counts.ts'
 
 it('single-use keys stay within the unproven share, including speculative copies', () => {
   const { record, tries } = throwawayKeys({ seed: 1, chunkCount: 40, hosts: 10, keysOfHost: 16 })
@@ -68,7 +69,7 @@ it('a turn does not scan all pending chunks for each unproven worker at its limi
   net.quiet(100)
   const job = net.coordinator.jobs.get(record.id) as Job
   // As after a penalized worker returns them, or a retry.
-  while (job.freshFrom < 5000) job.needsAttempt.add(job.freshFrom++)
+  while (job.freshFrom < 5000) (job.needsAttempt as Set<number>).add(takeFreshChunk(job).index)
   let lookups = 0
   const count = (chunks: Chunk[], key: string | symbol): unknown => {
     lookups++

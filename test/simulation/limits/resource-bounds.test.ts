@@ -117,7 +117,7 @@ describe('Sybil identities', () => {
       }
       const result = { value: 'aa', files, attestation: '' }
       Object.assign(chunk, { state: 'VERIFIED', value: 'aa', attempts: [{ ...about, state: 'VERIFIED', result }] })
-      active.add(chunk.index)
+      ;(active as Set<number>).add(chunk.index)
       const stored = { jobId: ID, chunk: chunk.index, value: 'aa', stored: true, unavailableAt: [] }
       handleCoordinatorEvent(new Turn(state, now), { kind: 'results-stored', ...stored })
     }

@@ -5,6 +5,7 @@ import { declined } from '../accomplices.ts'
 import { disconnectWorkers, proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import type { WorkerBehaviour } from '../simulated-worker.ts'
+import { takeFreshChunk } from '../../../src/coordinator/job-counts.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const RARE = { slots: 8, network: 'x', numericClass: 'rare', priceLevel: 10 }
@@ -191,7 +192,7 @@ it('an avoided class gets a chunk that excludes all other workers', () => {
   const job = net.coordinator.jobs.get(ID) as Job
   job.live.avoidedClasses.add('rare')
   job.avoidance.since = net.now
-  job.needsAttempt.add(job.freshFrom++)
+  ;(job.needsAttempt as Set<number>).add(takeFreshChunk(job).index)
   for (const chunk of job.chunks) chunk.excluded = ['a', 'b', 'c']
   net.run(20_000)
   expect(record.state).toBe('COMPLETED')

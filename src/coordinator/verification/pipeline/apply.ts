@@ -41,6 +41,7 @@ import { countCoverage } from './coverage.ts'
 import { creditWorker } from './passes.ts'
 import { noteRunnable } from './exclusions.ts'
 import { ignoresFiles } from '../../../model/job-comparison.ts'
+import { countStored, dequeue, setLate, setRisk } from '../../job-counts.ts'
 
 type PlanOf<K extends Plan['kind']> = Extract<Plan, { kind: K }>
 
@@ -135,7 +136,7 @@ function acceptValue(turn: Turn, job: Job, chunk: Chunk, plan: PlanOf<'accept'>)
   chunk.risk = plan.risk
   setChunkState(job, chunk, 'VERIFIED')
   for (const attempt of attemptsIn(chunk, 'REVEALED')) verify({ job, chunk, attempt }, chunk.audit !== undefined)
-  job.needsAttempt.delete(chunk.index)
+  dequeue(job, chunk)
   turn.saveChunk(job, chunk)
   fetchResult(turn, job, chunk)
 }
@@ -242,9 +243,7 @@ function finalizeChunk(turn: Turn, job: Job, chunk: Chunk): void {
   setPay(turn, job, chunk)
   for (const attempt of winners) creditWorker(turn, { job, chunk, attempt })
   dropCheckpoint(turn, job, chunk)
-  record.verified++
-  record.risk += chunk.risk ?? 0
-  job.active.delete(chunk.index)
+  countStored(job, chunk)
   job.recentDone.push(turn.now)
   if (job.recentDone.length > 50) job.recentDone.shift()
   turn.saveChunk(job, chunk)
@@ -265,10 +264,7 @@ function acceptLateResults(turn: Turn, job: Job, chunk: Chunk, { risk, wrong }: 
     oweWorker(turn.state, job, attempt)
     countCoverage(job, chunk)
   }
-  if (risk !== undefined) {
-    if (isFinal) job.record.risk += risk - (chunk.risk ?? 0)
-    chunk.risk = risk
-  }
+  if (risk !== undefined) setRisk(job, chunk, risk)
   if (isFinal) endLateResults(job, chunk)
 }
 
@@ -326,7 +322,7 @@ function awaitLateResults(turn: Turn, job: Job, chunk: Chunk): void {
     }
     leaveOpenBatch(found)
     if (attempt.reveal.askedAt === undefined) askForReveal(turn, found)
-    job.late.add(chunk.index)
+    setLate(job, chunk, true)
   }
   if (!job.late.has(chunk.index)) forgetFiles(chunk)
 }
@@ -349,7 +345,7 @@ export function dropLateResults(turn: Turn, job: Job, why: Reason): void {
 }
 
 function dropResultsOf(turn: Turn, job: Job, chunk: Chunk, why: Reason): void {
-  job.late.delete(chunk.index)
+  setLate(job, chunk, false)
   for (const attempt of attemptsIn(chunk, 'COMMITTED')) endAttempt(turn, { job, chunk, attempt }, 'RECALLED', why)
   forgetFiles(chunk)
 }
@@ -357,7 +353,7 @@ function dropResultsOf(turn: Turn, job: Job, chunk: Chunk, why: Reason): void {
 /** The last late result of a chunk was compared. */
 function endLateResults(job: Job, chunk: Chunk): void {
   if (attemptsIn(chunk, 'COMMITTED').length > 0) return
-  job.late.delete(chunk.index)
+  setLate(job, chunk, false)
   forgetFiles(chunk)
 }
 

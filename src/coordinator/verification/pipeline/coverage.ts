@@ -4,19 +4,11 @@ import { attemptsIn } from '../../attempt.ts'
 import type { Batch, Chunk, Job, JobRecord } from '../../job-state.ts'
 import { isAuthoritative } from '../attempt-policy.ts'
 import { checksEachResult } from './checker-verdicts.ts'
+import { setCoverage } from '../../job-counts.ts'
 
 /** Counts a stored result by how it was checked. Call it again when the result gains a supporter. */
 export function countCoverage(job: Job, chunk: Chunk, kind = coverageKindOf(job, chunk)): void {
-  uncountCoverage(job, chunk)
-  chunk.coverage = kind
-  const counts = (job.record.coverage ??= { compared: 0, trusted: 0, proven: 0, unverified: 0 })
-  counts[chunk.coverage]++
-}
-
-export function uncountCoverage({ record }: Job, chunk: Chunk): void {
-  if (chunk.coverage === undefined || record.coverage === undefined) return
-  record.coverage[chunk.coverage]--
-  delete chunk.coverage
+  setCoverage(job, chunk, kind)
 }
 
 function coverageKindOf(job: Job, chunk: Chunk): CoverageKind {

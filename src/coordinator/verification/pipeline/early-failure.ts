@@ -8,6 +8,7 @@ import type { Reason } from '../../../model/reasons.ts'
 import { EARLY_FAILURE_WARNING } from '../../../model/job.ts'
 import { maxColluders } from '../collusion/unable-hosts.ts'
 import { giveUpChunk } from './strikes.ts'
+import { dequeue } from '../../job-counts.ts'
 
 // A mistake in a job, such as a timeout that is too short, fails every run, and failed runs are not paid. So when the
 // first chunks fail alike, only they are retried, and the retries of the others are deferred until one succeeds.
@@ -33,7 +34,7 @@ export function noteEarlyFailure(turn: Turn, { job, chunk, attempt }: AttemptCon
     early.isCredible = true
   if (early.first.has(chunk.index) || chunk.state !== 'PENDING' || early.isMakingUp === true) return
   early.deferred.add(chunk.index)
-  job.needsAttempt.delete(chunk.index)
+  dequeue(job, chunk)
 }
 
 /** Makes up the deferred retries, or gives their chunks up once nothing else is left to run. */

@@ -7,8 +7,8 @@ import { type Chunk, idOf, type Job } from '../../job-state.ts'
 import { RESULTS } from '../../tables.ts'
 import type { Turn } from '../../turn.ts'
 import { weighSupport } from './unpaid-results.ts'
-import { uncountCoverage } from './coverage.ts'
 import type { ReuseObstacle } from '../../../model/reuse.ts'
+import { setRisk, uncountResult } from '../../job-counts.ts'
 
 // Payment cannot make a result final: workers can demand it at any time, and so get ahead of their audits. While a job
 // runs, a penalized worker's paid results are verified again. It keeps the pay, since receipts are monotonic. Paid
@@ -80,7 +80,6 @@ export function onPaidRead(turn: Turn, job: Job, read: readonly Chunk[]): void {
     }
     const { credible, risk, isEnough } = weighSupport(turn.state, job, chunk, supporters, turn.now)
     const isAlone = supporters.length === 1
-    record.risk -= chunk.risk ?? 0
     // another key of a penalized host may still be proven, and must not be paid again for an unreplicated result
     if (hasDistrusted)
       restartPaidChunk(
@@ -92,8 +91,7 @@ export function onPaidRead(turn: Turn, job: Job, read: readonly Chunk[]): void {
     else if (isAlone && !isDoubted(supporters[0]?.worker)) restartPaidChunk(turn, job, chunk, [])
     else if (isAlone || !isEnough) restartPaidChunk(turn, job, chunk, credible)
     else {
-      record.risk += risk
-      chunk.risk = risk
+      setRisk(job, chunk, risk)
       turn.saveChunk(job, chunk)
     }
   }
@@ -101,8 +99,6 @@ export function onPaidRead(turn: Turn, job: Job, read: readonly Chunk[]): void {
 
 function restartReusedChunk(turn: Turn, job: Job, chunk: Chunk, why: ReuseObstacle): void {
   const { record } = job
-  record.risk -= chunk.risk ?? 0
-  record.reused = (record.reused ?? 1) - 1
   record.notReused = { ...record.notReused, [why]: (record.notReused?.[why] ?? 0) + 1 }
   restartPaidChunk(turn, job, chunk, [])
 }
@@ -128,9 +124,7 @@ function restartPaidChunk(turn: Turn, job: Job, stored: Chunk, credible: readonl
       ...mayRetry
     })
   }
-  record.verified--
-  uncountCoverage(job, stored)
-  record.decided--
+  uncountResult(job, stored)
   record.checks.revoked++
   // otherwise hosts could get penalized in turn and be paid repeatedly for the same chunk
   if (!isSecondTime || !fallBackToReferenceRun(turn, job, chunk)) requeue(turn, job, chunk)

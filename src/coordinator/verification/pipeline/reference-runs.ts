@@ -31,9 +31,10 @@ import { askForReveals } from './reveal-requests.ts'
 import { lacksChecks } from '../collusion/votes.ts'
 import { isAuthoritative } from '../attempt-policy.ts'
 import { scansPool, isLargePool } from '../../scheduling/pool-scans.ts'
-import { isJobPaused, takeFreshChunk } from '../../scheduling/work-left.ts'
+import { isJobPaused } from '../../scheduling/work-left.ts'
 import { hasOwnChecker } from './checker-verdicts.ts'
 import { machineTraits } from '../machine-traits.ts'
+import { countRun, takeFreshChunk } from '../../job-counts.ts'
 
 /** Starts pending reference runs, up to the concurrency limit. */
 export function startReferenceRuns(turn: Turn, job: Job): void {
@@ -185,8 +186,7 @@ export function startReferenceRun(turn: Turn, job: Job, chunk: Chunk): void {
   chunk.attempts = [...chunk.attempts, attempt]
   const id = idOf({ job, chunk, attempt })
   state.referenceRuns.add(attemptKey(id))
-  job.record.executions++
-  job.record.referenceRuns++
+  countRun(job, true)
   requeue(turn, job, chunk)
   turn.effect({ kind: 'run-reference', attempt: id, ...(delayMs > 0 ? { delayMs } : {}) })
 }

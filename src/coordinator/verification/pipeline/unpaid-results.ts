@@ -12,7 +12,7 @@ import type { Turn } from '../../turn.ts'
 import { emptyOpenBatch, uncheckedResults } from './audits.ts'
 import { riskOf } from './decide.ts'
 import { isAuthoritative } from '../attempt-policy.ts'
-import { uncountCoverage } from './coverage.ts'
+import { setRisk, uncountResult } from '../../job-counts.ts'
 
 // Review of unpaid results after one of their workers is penalized. For paid ones, see paid-results.ts.
 
@@ -48,8 +48,7 @@ function reviewResult(turn: Turn, job: Job, chunk: Chunk, evidence: Evidence | u
   const supporters = attemptsIn(chunk, 'VERIFIED')
   const { credible, risk, isEnough } = weighSupport(turn.state, job, chunk, supporters, turn.now)
   if (isEnough) {
-    if (chunk.storedAt !== undefined) job.record.risk += risk - (chunk.risk ?? 0)
-    chunk.risk = risk
+    setRisk(job, chunk, risk)
     turn.saveChunk(job, chunk)
     return
   }
@@ -88,11 +87,8 @@ function revokeAttempt(turn: Turn, found: AttemptContext, evidence: Evidence | u
 export function revokeResult(turn: Turn, job: Job, chunk: Chunk): void {
   if (chunk.storedAt !== undefined) {
     removeUnpaid(turn.state, job, chunk)
-    job.late.delete(chunk.index)
+    uncountResult(job, chunk)
     delete chunk.storedAt
-    job.record.verified--
-    uncountCoverage(job, chunk)
-    job.record.risk -= chunk.risk ?? 0
     turn.write(RESULTS.delete([job.record.id, chunk.index]))
   }
   delete chunk.value
