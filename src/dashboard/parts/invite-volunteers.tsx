@@ -1,4 +1,4 @@
-import { Button, Group, Stack, Text, TextInput } from '@mantine/core'
+import { Button, Checkbox, Group, Stack, Text, TextInput } from '@mantine/core'
 import { useMutation } from '@tanstack/react-query'
 import { useState } from 'react'
 import type { InvitationView } from '../../service/invitations.ts'
@@ -13,8 +13,9 @@ const PATH = '/v1/auth/invitations'
 export function InviteVolunteers({ isPrivate }: { isPrivate: boolean }) {
   const listed = useApiQuery<{ invitations: readonly InvitationView[] }>(PATH)
   const [name, setName] = useState('')
+  const [web, setWeb] = useState(false)
   const create = useMutation({
-    mutationFn: async () => await requestApi<InvitationView>('POST', PATH, { name }),
+    mutationFn: async () => await requestApi<InvitationView>('POST', PATH, { name, web }),
     onSuccess: async () => await listed.refetch()
   })
   if (isPrivate)
@@ -41,13 +42,24 @@ export function InviteVolunteers({ isPrivate }: { isPrivate: boolean }) {
                 Make an invitation
               </Button>
             </Group>
+            <Checkbox
+              label="Serve a public page, where anyone can lend a browser tab"
+              checked={web}
+              onChange={event => setWeb(event.currentTarget.checked)}
+            />
             {create.error !== null && <FailureNotice error={create.error} />}
           </Stack>
         ) : (
           <Stack>
             <Text size="sm">A volunteer installs Nightshift, and pastes this to work for {valid.name}:</Text>
             <Command text={`nightshift lend ${valid.invitation}`} />
-            <MutedText>You can publish this line. Volunteers can read the chunks that they run.</MutedText>
+            <Text size="sm">
+              {valid.link === undefined
+                ? 'For a page where anyone can lend a browser tab, run:'
+                : 'Anyone can lend a browser tab at:'}
+            </Text>
+            <Command text={valid.link ?? 'nightshift invite --web'} />
+            <MutedText>You can publish an invitation. Volunteers can read the chunks that they run.</MutedText>
           </Stack>
         )
       }}
