@@ -49,7 +49,16 @@ afterAll(async () => {
 it('a release tarball installs offline without a compiler, runs a job and ships client types', async () => {
   expect(installWarnings).toBe('')
   const files = await readdir(installed)
-  expect(files.sort()).toEqual(['LICENSE', 'README.md', 'dist', 'docs', 'examples', 'node_modules', 'package.json'])
+  expect(files.sort()).toEqual([
+    'CHANGELOG.md',
+    'LICENSE',
+    'README.md',
+    'dist',
+    'docs',
+    'examples',
+    'node_modules',
+    'package.json'
+  ])
 
   await writeFile(join(folder, 'input.txt'), 'a\nb\n')
   const script = `set -e
