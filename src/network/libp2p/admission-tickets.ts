@@ -4,10 +4,11 @@ import { publicKeyFromRaw } from '@libp2p/crypto/keys'
 import type { Connection, DialTransportOptions, PrivateKey, Upgrader } from '@libp2p/interface'
 import { peerIdFromPublicKey, peerIdFromString } from '@libp2p/peer-id'
 import { ed25519, x25519 } from '@noble/curves/ed25519.js'
+import { Limiter } from '../../util/limits/limiter.ts'
 import { TokenBucket } from '../../util/limits/rate.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
 import { hasSpareFiles, ownOpenFileLimit } from '../../util/open-files.ts'
-import { hostNetwork, plainIp } from '../addresses.ts'
+import { hostNetwork, plainIp, widenIpv6Prefix } from '../addresses.ts'
 import { isHandshakeFailure } from '../dial-errors.ts'
 import { toError } from '../stream-io.ts'
 import { type PeerListener, type WebHandler, webProtocolOf } from '../web/web-handler.ts'
@@ -21,7 +22,7 @@ const MAGIC = Buffer.from('nsticket')
 const OFFSET = { key: MAGIC.length, time: MAGIC.length + 32, code: MAGIC.length + 38, end: MAGIC.length + 70 } as const
 const TICKET_RATE = { perSecond: 1, burst: 4 } as const
 const REMEMBERED_PEERS = 1024
-/** Limits for connections that have sent nothing yet. First bytes arrive immediately, so the oldest can be evicted. */
+/** Limits for connections that have sent nothing yet. The subnet with the most loses its oldest. */
 const WAITING = { max: Math.min(128, ownOpenFileLimit() / 16), ms: 1000, sharedMs: 3000 } as const
 
 interface PeerState {
@@ -125,9 +126,11 @@ export function guardListener(
   const [accept] = server.listeners('connection') as [(socket: Socket) => void]
   const peers: PeerListener = { admits, accept: socket => (server.listening ? accept(socket) : void socket.destroy()) }
   const waiting = new Map<Socket, NodeJS.Timeout>()
+  const shares = new Limiter<Socket>()
   const endWait = (socket: Socket): void => {
     clearTimeout(waiting.get(socket))
     waiting.delete(socket)
+    shares.release(socket)
   }
   const refuse = (socket: Socket): void => {
     endWait(socket)
@@ -142,7 +145,8 @@ export function guardListener(
     const host = hostNetwork(plainIp(ip))
     const isShared = web?.isOpen() === true
     if (!isShared && admits(host)) return accept(socket)
-    if (waiting.size >= WAITING.max) refuse(waiting.keys().next().value as Socket)
+    for (const evicted of shares.evict(WAITING.max - 1, 'oldest')) refuse(evicted)
+    shares.hold(socket, widenIpv6Prefix(host))
     waiting.set(socket, setTimeout(refuse, isShared ? WAITING.sharedMs : WAITING.ms, socket))
     socket.on('error', () => endWait(socket))
     socket.once('data', (first: Buffer) => {

@@ -1,13 +1,14 @@
 import { once } from 'node:events'
-import { connect, type Socket } from 'node:net'
+import { connect, createServer, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { generateKeyPair } from '@libp2p/crypto/keys'
 import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { loadIdentity } from '../../../src/network/identity.ts'
-import { AdmissionTickets } from '../../../src/network/libp2p/admission-tickets.ts'
+import { AdmissionTickets, guardListener } from '../../../src/network/libp2p/admission-tickets.ts'
 import { createNetworkKey } from '../../../src/network/network-key.ts'
 import { startNode, tempDir, type TestNode, until } from '../support/nodes.ts'
+import { PassThrough } from 'node:stream'
 
 function freezeRateClock(): void {
   const time = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
@@ -43,6 +44,20 @@ describe('while an attacker exhausts the connection rate of an address', () => {
     await startNode({ dataDir, networkKey, peers: [node.address] })
     await until(() => node.ups.length > 0 && other.transport.unreached().length > 0)
     expect(node.ups.map(({ peer }) => peer)).toEqual([peerId])
+  })
+
+  it("a host's silent connections do not evict that of another", async () => {
+    const server = createServer(() => undefined)
+    guardListener(server, () => false, new AdmissionTickets(await generateKeyPair('Ed25519')))
+    const arrive = (remoteAddress: string): PassThrough => {
+      const socket = Object.assign(new PassThrough(), { remoteAddress, resetAndDestroy: () => socket.destroy() })
+      server.emit('connection', socket)
+      return socket
+    }
+    const other = arrive('11.22.33.1')
+    const flood = Array.from({ length: 200 }, () => arrive('11.22.33.2'))
+    expect(other.destroyed).toBe(false)
+    expect(flood[0]?.destroyed).toBe(true)
   })
 
   it('connections awaiting a ticket are capped and time out', async () => {
