@@ -1,5 +1,6 @@
 import type { Libp2p } from '@libp2p/interface'
 import { Type } from '@sinclair/typebox'
+import { unref } from '#timers'
 import { asNightshiftError, errorMessage, NightshiftError } from '../model/errors.ts'
 import { LIMITS } from '../model/limits.ts'
 import { JOB_ID_PATTERN, type Variables } from '../model/task.ts'
@@ -74,7 +75,7 @@ export function secretsClient(node: Libp2p): Transport['secrets'] {
       forget()
       throw error
     } finally {
-      setTimeout(forget, CACHE_MS).unref()
+      unref(setTimeout(forget, CACHE_MS))
     }
   }
 }

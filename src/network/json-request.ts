@@ -1,6 +1,7 @@
 import type { Connection, Libp2p } from '@libp2p/interface'
 import type { Static, TSchema } from '@sinclair/typebox'
 import { Value } from '@sinclair/typebox/value'
+import { Buffer } from '#buffer'
 import { deadline } from '../util/deadline.ts'
 import { tryParseJson } from '../util/json.ts'
 import type { Logger } from '../util/logger.ts'

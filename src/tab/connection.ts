@@ -5,6 +5,7 @@ import { delay } from '#timers'
 import manifest from '../../package.json' with { type: 'json' }
 import { errorMessage } from '../model/errors.ts'
 import type { BlobStore, Clock, Random, Signer } from '../model/services.ts'
+import { secretsClient } from '../network/app-secrets.ts'
 import { BlobClient } from '../network/blob-client.ts'
 import { type Authorize, BlobServer } from '../network/blob-server.ts'
 import { ConnectedPeers } from '../network/connected-peers.ts'
@@ -135,7 +136,7 @@ export async function openConnection(init: ConnectionInit): Promise<LabConnectio
     send: (peer, message) => control.send(peer, message),
     sendBehind: async (peer, message, signal) => await control.sendBehind(peer, message, signal),
     fetch: async (peer, ref, into, signal) => await client.fetch(peer, ref, into, signal),
-    secrets: () => Promise.reject(new Error('a browser gets no secrets')),
+    secrets: secretsClient(node),
     disconnect: (peer, why) => onFault(peer, new PeerFault('MISBEHAVED', why)),
     close: async () => {
       closing.abort()

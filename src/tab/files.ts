@@ -28,6 +28,11 @@ export class FileCache {
     return await this.#cached(name, `${this.#settings.build} ${navigator.userAgent}`, make)
   }
 
+  /** Call when the files do not work, since a proxy may have answered in the lab's place. */
+  async clear(): Promise<void> {
+    await this.#database.clear('cache').catch(() => undefined)
+  }
+
   async #cached(name: string, version: string, make: () => Promise<Blob>): Promise<Blob> {
     const known = await this.#database.get('cache', name).catch(() => undefined)
     if (known?.version === version && (await isReadable(known.content))) return known.content

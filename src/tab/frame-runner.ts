@@ -17,6 +17,8 @@ const FRAME_MISSING = {
 /** A runner's code and what it starts with. */
 export interface RunnerProgram extends Pick<FrameStart, 'args' | 'files'> {
   readonly code: Blob
+  /** of its frame; default: Task */
+  readonly title?: string
 }
 
 export type PostToPage = (message: ToPage, transfer?: Transferable[]) => void
@@ -50,7 +52,8 @@ export class FrameRunner implements Runner {
       if (error !== undefined) this.#end(error)
     }
     this.#data.port1.onmessage = ({ data }: MessageEvent<FrameOutput>) => this.#receive(data)
-    post({ kind: 'open-frame', id: this.#id, control: this.#control.port2 }, [this.#control.port2])
+    const { title = 'Task' } = program
+    post({ kind: 'open-frame', id: this.#id, title, control: this.#control.port2 }, [this.#control.port2])
     this.#control.port1.postMessage({ program: program.code, port: this.#data.port2 }, [this.#data.port2])
   }
 

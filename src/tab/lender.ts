@@ -83,6 +83,8 @@ class Lending {
       if (failure !== undefined) throw new TabError(failure.code, failure.message)
     } finally {
       this.#worker = undefined
+      // a transaction that is frozen halfway would block the other tabs
+      await this.#asleep?.promise
       await term.resign()
     }
   }

@@ -1,23 +1,20 @@
 // What a tab knows and offers of its machine.
-import { version as pyodideVersion } from 'pyodide'
+import pyodide from 'pyodide/package.json' with { type: 'json' }
 import { BASE_CREDIT } from '../ledger/payment-channel.ts'
 import { publicNameOf } from '../model/invitation.ts'
 import { numericClassOf } from '../model/machine.ts'
 import { type OwnerRules, PROFILE_RULES } from '../model/owner-rules.ts'
+import { TAB_DISK_GIB, TAB_MEMORY_MIB } from '../model/tab-support.ts'
+import { MIN_APP_MEMORY_MIB } from '../model/task.ts'
 import type { Machine, WorkerConfig } from '../worker/state.ts'
 import type { WorkerSettings } from './messages.ts'
 
-/** Apps and inputs are kept in memory, so this bounds that too. */
-const STORAGE_GIB = 1
-/** Offered memory, unless the browser tells that the machine has less than twice as much. */
-const MEMORY_MIB = { min: 2048, perSlot: 512 } as const
-
-/** The volunteer limits a tab by its slots alone. */
+/** The volunteer limits a tab by its slots alone. Apps and inputs count as disk, although they are in memory. */
 export const TAB_RULES: OwnerRules = {
   ...PROFILE_RULES.always,
   inUse: { cpu: 100, memory: 100 },
   idle: { cpu: 100, memory: 100 },
-  diskGib: STORAGE_GIB
+  diskGib: TAB_DISK_GIB
 }
 
 export function maxSlots(): number {
@@ -29,7 +26,7 @@ export function resourcesFor(slots: number): Pick<Machine, 'cores' | 'memoryMiB'
   const cores = Math.max(1, Math.min(maxSlots(), Math.floor(slots) || 1))
   // only in Chromium over HTTPS
   const { deviceMemory: gib = Infinity } = navigator as { readonly deviceMemory?: number }
-  return { cores, memoryMiB: Math.min((gib * 1024) / 2, Math.max(MEMORY_MIB.min, cores * MEMORY_MIB.perSlot)) }
+  return { cores, memoryMiB: Math.min((gib * 1024) / 2, Math.max(TAB_MEMORY_MIB, cores * MIN_APP_MEMORY_MIB)) }
 }
 
 export function tabConfig({ coordinator, slots, publicName, team }: WorkerSettings): WorkerConfig {
@@ -51,7 +48,7 @@ export function tabConfig({ coordinator, slots, publicName, team }: WorkerSettin
       arch: hasNegativeNan() ? 'x64' : 'arm64',
       cpu: 'browser',
       gpus: [],
-      interpreters: { 'python-wasm': pyodideVersion }
+      interpreters: { 'python-wasm': pyodide.version }
     }),
     hardware: {
       cores: maxSlots(),
@@ -60,7 +57,7 @@ export function tabConfig({ coordinator, slots, publicName, team }: WorkerSettin
       platform: 'browser',
       memoryMiB,
       memoryAvailableMiB: memoryMiB,
-      diskFreeMiB: STORAGE_GIB * 1024,
+      diskFreeMiB: TAB_DISK_GIB * 1024,
       gpus: []
     }
   }

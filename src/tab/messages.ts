@@ -15,7 +15,7 @@ export type ToWorker =
 export type ToPage =
   | { readonly kind: 'status'; readonly status: Partial<TabStatus> }
   /** A Worker has no DOM, so the page creates the frame and hands it `control`. */
-  | { readonly kind: 'open-frame'; readonly id: number; readonly control: MessagePort }
+  | { readonly kind: 'open-frame'; readonly id: number; readonly title: string; readonly control: MessagePort }
   | { readonly kind: 'close-frame'; readonly id: number }
   | ({ readonly kind: 'end' } & WorkerEnd)
 

@@ -18,7 +18,7 @@ export class PageWorker {
     this.#worker = new Worker(fileUrl('worker.js', settings))
     this.#worker.onmessage = ({ data }: MessageEvent<ToPage>) => {
       this.#hasStarted = true
-      if (data.kind === 'open-frame') this.#openFrame(data.id, data.control)
+      if (data.kind === 'open-frame') this.#openFrame(data)
       else if (data.kind === 'close-frame') this.#closeFrame(data.id)
       else if (data.kind === 'status') onStatus(data.status)
       else this.terminate(data)
@@ -60,11 +60,12 @@ export class PageWorker {
     this.#worker.postMessage(message)
   }
 
-  #openFrame(id: number, control: MessagePort): void {
+  #openFrame({ id, title, control }: ToPage & { readonly kind: 'open-frame' }): void {
     if (this.#isStopping) return
     const frame = document.createElement('iframe')
     frame.setAttribute('sandbox', 'allow-scripts')
     frame.hidden = true
+    frame.title = title
     frame.src = fileUrl('frame.html', this.#settings)
     // an opaque origin cannot be named as the target
     frame.addEventListener('load', () => frame.contentWindow?.postMessage(undefined, '*', [control]), { once: true })

@@ -27,10 +27,12 @@ export async function openPlatforms(
     cache.download('pyodide/python_stdlib.zip')
   ])
   const wasm = new FrameExecutor('wasm', { code: wasmCode, args: [], files: {} }, post, slots)
-  await wasm.selfTest(signal).catch((error: unknown) => {
+  await wasm.selfTest(signal).catch(async (error: unknown) => {
+    await cache.clear()
     throw new TabError('BROWSER_UNSUPPORTED', `This browser cannot run tasks; try another. ${errorMessage(error)}`)
   })
   const executors = new Map([['wasm', wasm]])
+  keepCompiled(interpreter, post)
   const files = { 'pyodide.asm.wasm': interpreter, 'python_stdlib.zip': library }
   const pythonWith = (snapshot: Blob): FrameExecutor => {
     const program = { code, args: ['serve', SNAPSHOT], files: { ...files, [SNAPSHOT]: snapshot } }
@@ -45,9 +47,23 @@ export async function openPlatforms(
     })
     return { executors: executors.set('python-wasm', pythonWith(snapshot)), warnings: [] }
   } catch (error) {
+    await cache.clear()
     const message = `Python apps do not run in this browser: ${errorMessage(error)}`
     return { executors, warnings: [{ code: 'PLATFORM_MISSING', message }] }
   }
+}
+
+const KEEPER = `onmessage = ({ ports: [port] }) => {
+  port.onmessage = async ({ data }) => (self.kept = await WebAssembly.compile(await data.files.module.arrayBuffer()))
+}`
+
+/**
+ * Holds a module in a frame that runs no app, for as long as the worker lends. Frames cannot pass modules to each
+ * other, but V8 shares the machine code of equal modules within a process, and this also keeps that process alive.
+ */
+function keepCompiled(module: Blob, post: PostToPage): void {
+  const program = { title: 'Compiled Python', code: new Blob([KEEPER]), args: [], files: { module } }
+  void new FrameRunner(program, post, { onFrame: () => undefined, onExit: () => undefined }).send()
 }
 
 /** Reads the memory of a prepared interpreter, from which tasks start ten times faster. */

@@ -111,6 +111,8 @@ export async function startTabWorker(init: TabWorkerInit): Promise<TabWorker> {
     stop: async () => {
       clearInterval(ticker)
       await loop.request({ kind: 'drain', stops: true })
+      // one more turn, so that tasks with checkpoints have been told to save them
+      await loop.request({ kind: 'tick' })
       await effects.close()
       await handOver(state, loop)
       await loop.close()
