@@ -31,6 +31,7 @@ if (first === undefined || first === 'view') await (await import('./view.ts')).b
 if (first === undefined || first === 'transfer') await (await import('./transfer/main.ts')).benchTransfer(rest)
 if (first === 'volunteers') await (await import('./volunteers.ts')).benchVolunteers(rest)
 if (first === 'buckets') await (await import('./buckets.ts')).benchBuckets(rest)
+if (first === 'browser') await (await import('./browser.ts')).benchBrowser(rest)
 if (first === 'churn') await (await import('./churn.ts')).benchChurn(rest)
 if (!['buckets', 'churn', 'native', 'map', 'python', 'transfer', 'view'].includes(first ?? '')) {
   for (const [name, bench] of Object.entries(BENCHES)) {
