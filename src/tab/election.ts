@@ -18,6 +18,8 @@ export interface Term {
   readonly token: string
   /** aborts when another tab has taken over */
   readonly lost: AbortSignal
+  /** Stops answering, which Chromium lets even a frozen page do. Another tab then takes over after a while. */
+  readonly fallSilent: () => void
   /** Lets a waiting tab take over at once. */
   readonly resign: () => Promise<void>
 }
@@ -64,7 +66,7 @@ export async function elect(database: Database, onWait: () => void, signal: Abor
     // without storage there is nothing to hand over
     await replaceHolder(database, token, undefined).catch(() => false)
   }
-  return { token, lost: lost.signal, resign }
+  return { token, lost: lost.signal, fallSilent: () => channel.close(), resign }
 }
 
 /** Compare and swap. */

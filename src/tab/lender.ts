@@ -83,6 +83,7 @@ class Lending {
       if (failure !== undefined) throw new TabError(failure.code, failure.message)
     } finally {
       this.#worker = undefined
+      term.fallSilent()
       // a transaction that is frozen halfway would block the other tabs
       await this.#asleep?.promise
       await term.resign()
