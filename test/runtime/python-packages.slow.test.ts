@@ -31,7 +31,7 @@ with zipfile.ZipFile(path, "w") as wheel:
     wheel.writestr(info + "RECORD", "")
 `
 const NUMPY_APP = `
-import numpy as np
+import numpy as np, numpy.fft, numpy.ma, numpy.polynomial, numpy.random, numpy.testing, numpy.typing
 squares = np.arange(100_000, dtype=np.int64) ** 2
 print(np.arange(3).dtype, squares.sum(), np.linalg.solve([[1, 2], [3, 4]], [5, 6]).round(9).tolist())
 `
@@ -101,6 +101,22 @@ describe.runIf(hasPip)('the Python requirements of an app', () => {
     expect((await read('greeting==1.0\n')).block.hash).toBe(blockDir.block.hash)
     expect(statSync(record).mtimeMs).toBe(mtimeMs)
     expect(await stdoutOf(blockDir)).toBe('hello from a package\n')
+  })
+
+  test('are compiled once, and again only if edited', async () => {
+    const app = `
+import sys
+compiled = []
+sys.addaudithook(lambda event, args: event == "compile" and compiled.append(args[1]))
+import greeting
+print(greeting.greet(), greeting.greet.__code__.co_filename, len(compiled))`
+    const file = '/app/python-packages/greeting/__init__.py'
+    writeFileSync(join(dir, 'greeter/app/main.py'), app)
+    expect(await stdoutOf(await read('greeting\n'))).toBe(`hello from a package ${file} 0\n`)
+    writeFileSync(join(dir, 'greeter', file), "def greet(): return 'edited'")
+    expect(await stdoutOf(await read('greeting\n'))).toBe(`edited ${file} 1\n`)
+    writeFileSync(join(dir, 'greeter/app/python-packages/bytecode.bin'), 'damaged')
+    expect(await stdoutOf(await read('greeting\n'))).toBe(`edited ${file} 1\n`)
   })
 
   test('run nothing that came with the app', async () => {

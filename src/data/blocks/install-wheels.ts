@@ -1,6 +1,6 @@
 import { execFile } from 'node:child_process'
 import { mkdir, readdir, readFile, rename, writeFile } from 'node:fs/promises'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import { promisify } from 'node:util'
 import { removeTree } from '../../fs/remove-tree.ts'
 import { NightshiftError } from '../../model/errors.ts'
@@ -65,6 +65,7 @@ export async function installWheels(
     await mkdir(fresh)
     if (paths.length > 0) await pip('install', pyodide, [...options, '--target', fresh, '--report', report, ...paths])
     const wheels = paths.length === 0 ? [] : wheelsOf(JSON.parse(await readFile(report, 'utf8')) as PipReport)
+    await pruneNumpy(join(fresh, 'numpy'))
     await removeTree(packagesDir)
     await rename(fresh, packagesDir)
     return wheels
@@ -86,6 +87,15 @@ async function pip(command: string, { python, platform }: PyodideDistribution, a
     // Python would import modules from the current directory
     { cwd: '/', timeout: PIP_TIMEOUT_MS, maxBuffer: 16 * 1024 ** 2 }
   )
+}
+
+/**
+ * Removes numpy's tests and type stubs: two thirds of its files, which every task would be sent. Other packages read
+ * such files at run time.
+ */
+async function pruneNumpy(dir: string): Promise<void> {
+  for (const path of (await readdir(dir, { recursive: true }).catch(() => [])).sort())
+    if (basename(path) === 'tests' || path.endsWith('.pyi')) await removeTree(join(dir, path))
 }
 
 /** A page for `--find-links`. pip checks each download against the hash in its link. */

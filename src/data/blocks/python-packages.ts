@@ -3,10 +3,11 @@ import { realpath, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { type BlockDirectory, readBlock } from './block-directory.ts'
 import type { Block, BlockKind } from '../../model/block.ts'
-import { NightshiftError } from '../../model/errors.ts'
+import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { PYTHON_PACKAGES_DIR } from '../../runtime/runner/python-harness.ts'
 import { fileText } from '../../fs/read-file.ts'
 import { type PyodideDistribution, pyodideDistribution } from './pyodide-distribution.ts'
+import { compilePackages } from './python-bytecode.ts'
 import { installWheels, type Wheel } from './install-wheels.ts'
 
 /** Manifest stored with the packages, so that later runs need no network and the contents can be audited. */
@@ -50,6 +51,9 @@ export async function readBlockWithPackages(
     pyodide,
     log
   )
+  log('compiling them, so that tasks start faster')
+  const failure = await compilePackages(packagesDir).catch(errorMessage)
+  if (failure !== undefined) log(`warning: each task will compile them itself: ${failure}`)
   await writeFile(join(packagesDir, RECORD), JSON.stringify({ for: mark, wheels } satisfies Fetched, undefined, 2))
   return await readBlock(dir, kind)
 }

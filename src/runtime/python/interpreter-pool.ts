@@ -15,7 +15,7 @@ const HEAP_MIB = 160
  * Approximate bytes of WebAssembly a function executes before V8 tiers it up. With the default, optimizing the
  * interpreter's huge functions takes about as long as a typical task.
  */
-const TIERING_BUDGET_BYTES = 100_000_000
+const TIERING_BUDGET_BYTES = 400_000_000
 
 export async function openInterpreterPool(
   { cacheDir, slots, ready = slots, lentSlots = () => ready, niceness, log = () => undefined }: PythonExecutorOptions,

@@ -7,16 +7,16 @@ import { fileSha256 } from '../../fs/file-hash.ts'
 import { moveFile } from '../../fs/replace-file.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 import { FRAME } from '../runner/messages.ts'
-import { PREPARE } from '../runner/python-harness.ts'
 import { type RunnerIsolation, sandboxCommand } from '../sandbox/isolation.ts'
 import { RunnerProcess } from '../sandbox/runner-process.ts'
+import { runtimeOf } from '../sandbox/runtime.ts'
 
 const MAX_BYTES = 256 * 1024 * 1024
 const SNAPSHOT_TIMEOUT_MS = 180_000
 
 /**
  * Returns the path of an interpreter memory snapshot, which makes startup ten times faster. Creates it unless
- * `cacheDir` has an intact one for this Pyodide and Node version. Safe across concurrent processes.
+ * `cacheDir` has an intact one for this runner, Pyodide and Node version. Safe across concurrent processes.
  */
 export async function ensureSnapshot(
   cacheDir: string,
@@ -24,7 +24,7 @@ export async function ensureSnapshot(
   signal: AbortSignal
 ): Promise<string> {
   await mkdir(cacheDir, { recursive: true, mode: 0o700 })
-  const path = join(cacheDir, `python-${snapshotKey()}.snapshot`)
+  const path = join(cacheDir, `python-${await snapshotKey()}.snapshot`)
   if (await isIntact(path)) return path
   const release = await lock(cacheDir, {
     lockfilePath: `${path}.lock`,
@@ -47,9 +47,10 @@ export function pyodideVersion(): string {
 }
 
 /** A short hash of everything that a snapshot depends on. */
-function snapshotKey(): string {
+async function snapshotKey(): Promise<string> {
+  const { entry } = await runtimeOf('python-runner', () => undefined)
   return createHash('sha256')
-    .update([pyodideVersion(), process.version, process.arch, PREPARE].join('\0'))
+    .update([pyodideVersion(), process.version, process.arch, await fileSha256(entry)].join('\0'))
     .digest('hex')
     .slice(0, 16)
 }

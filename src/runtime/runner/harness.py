@@ -1,4 +1,7 @@
-"""Runs a script in Pyodide as `python main.py` does. The value of this file is the function `run`."""
+"""Runs a script in Pyodide as `python main.py` does.
+
+These definitions are part of the memory snapshot. Each runner calls `prepare`, then `run`.
+"""
 
 import asyncio
 import atexit
@@ -7,8 +10,11 @@ import contextlib
 import errno
 import gc
 import importlib.abc
+import importlib.machinery
+import importlib.util
 import io
 import json
+import marshal
 import os
 import posix
 import random
@@ -16,6 +22,7 @@ import sys
 import time
 import traceback
 import types
+import zipimport
 
 # These reach JavaScript.
 HIDDEN_MODULES = {"js", "pyodide", "_pyodide", "pyodide_js", "_pyodide_core", "_pyodide_impl", "webbrowser_pyodide"}
@@ -82,6 +89,47 @@ def restore_asyncio() -> None:
     asyncio.run = asyncio.runners.run
 
 
+def cache_library_code() -> None:
+    """zipimport compiles each module of the standard library twice. What numpy needs is compiled for the snapshot."""
+    library = json.__loader__.archive
+    compile_module = zipimport._get_module_code
+    compiled: dict[tuple[str, str], object] = {}
+
+    def get_module_code(importer: zipimport.zipimporter, name: str) -> object:
+        if importer.archive != library:
+            return compile_module(importer, name)
+        if (importer.prefix, name) not in compiled:
+            compiled[importer.prefix, name] = compile_module(importer, name)
+        return compiled[importer.prefix, name]
+
+    zipimport._get_module_code = get_module_code
+    # not imported, so that an app's own modules of these names still win
+    for name in ("ctypes", "ctypes._endian", "hmac", "platform", "secrets", "sysconfig"):
+        zipimport.zipimporter(os.path.join(library, *name.split(".")[:-1])).get_code(name)
+
+
+def use_bytecode(path: str) -> None:
+    """Takes the code of unchanged modules from the file that data/blocks/python-bytecode.ts writes."""
+    try:
+        with open(path, "rb") as file:
+            start = 4 + int.from_bytes(file.read(4))
+            index = dict(marshal.loads(file.read(start - 4)))
+    except (OSError, EOFError, ValueError, TypeError, MemoryError, OverflowError):
+        return
+    loader = importlib.machinery.SourceFileLoader
+    compile_source = loader.get_code
+
+    def get_code(self: importlib.machinery.SourceFileLoader, name: str) -> object:
+        digest, offset, size = index.get(self.path, (None, 0, 0))
+        if digest is None or digest != importlib.util.source_hash(self.get_data(self.path)):
+            return compile_source(self, name)
+        with open(path, "rb") as file:
+            file.seek(start + offset)
+            return marshal.loads(file.read(size))
+
+    loader.get_code = get_code
+
+
 def exit_code(value: object) -> int:
     if value is None:
         return 0
@@ -126,7 +174,7 @@ def finish(code: int, app_dir: str) -> int:
     return code
 
 
-def run(app_dir: str, packages_dir: str, entry: str, environment: str) -> str:
+def run(app_dir: str, packages_dir: str, bytecode: str, entry: str, environment: str) -> str:
     """Returns the exit code, a space, and 1 if memory ran out or else 0."""
     os.environ.clear()
     os.environ.update(json.loads(environment))
@@ -138,6 +186,7 @@ def run(app_dir: str, packages_dir: str, entry: str, environment: str) -> str:
     sys.path[:] = [os.path.dirname(script), os.path.join(app_dir, packages_dir)] + [
         p for p in sys.path if p.startswith("/lib/")
     ]
+    use_bytecode(os.path.join(app_dir, packages_dir, bytecode))
     sys.stdout.reconfigure(encoding="utf-8", line_buffering=True)
     sys.stderr.reconfigure(encoding="utf-8", errors="backslashreplace", line_buffering=True)
     main = types.ModuleType("__main__")
@@ -173,4 +222,4 @@ def prepare() -> object:
     return run
 
 
-prepare()
+cache_library_code()

@@ -51,8 +51,11 @@ const PRELOADED = [
   'zlib'
 ]
 
-/** Prepares a new interpreter. A snapshot is taken after it. */
+/** Runs in a new interpreter, before the harness. */
 export const PREPARE = `import ${PRELOADED.join(', ')}`
 
 /** An app's directory of vendored packages. */
 export const PYTHON_PACKAGES_DIR = 'python-packages'
+
+/** In that directory, the compiled modules. */
+export const BYTECODE_FILE = 'bytecode.bin'

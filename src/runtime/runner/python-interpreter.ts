@@ -3,7 +3,7 @@ import { type LoadOptions, loadPython, readSnapshot } from '#python-host'
 import { APP_DIR } from '../task-layout.ts'
 import HARNESS from './harness.py'
 import type { EmscriptenFs } from './python-files.ts'
-import { PREPARE, PYTHON_PACKAGES_DIR } from './python-harness.ts'
+import { BYTECODE_FILE, PREPARE, PYTHON_PACKAGES_DIR } from './python-harness.ts'
 
 /** CPython in WebAssembly, ready for one task. */
 export interface Interpreter {
@@ -25,16 +25,19 @@ export async function startInterpreter(snapshotPath: string | undefined): Promis
       // fall back to a cold start
     }
   }
-  const python = await loadPython(BASE)
-  python.runPython(PREPARE)
-  return seal(python)
+  return seal(await coldStart(BASE))
 }
 
 /** Takes a memory snapshot of a prepared interpreter. */
 export async function takeSnapshot(): Promise<Uint8Array> {
-  const python = await loadPython({ ...BASE, _makeSnapshot: true })
+  return (await coldStart({ ...BASE, _makeSnapshot: true })).makeMemorySnapshot()
+}
+
+async function coldStart(options: LoadOptions): Promise<PyodideAPI> {
+  const python = await loadPython(options)
   python.runPython(PREPARE)
-  return python.makeMemorySnapshot()
+  python.runPython(HARNESS)
+  return python
 }
 
 /** The environment of every interpreter. Hash order and time zone must not differ between runs. */
@@ -73,10 +76,15 @@ interface Internals {
   readonly _module: { readonly HEAP8: Uint8Array }
 }
 
+/** The globals of harness.py. `prepare` returns its `run`. */
+interface Harness {
+  get: (name: 'prepare') => () => (...args: readonly string[]) => string
+}
+
 function seal(python: PyodideAPI): Interpreter {
   python.unregisterJsModule('js')
   python.unregisterJsModule('pyodide_js')
-  const run = python.runPython(HARNESS) as (app: string, packages: string, entrypoint: string, env: string) => string
+  const run = (python.globals as unknown as Harness).get('prepare')()
   python.setStdin({ stdin: () => null })
   const internals = python as unknown as Internals
   for (const name of UNSAFE_APIS) Reflect.deleteProperty(internals._api, name)
@@ -87,7 +95,9 @@ function seal(python: PyodideAPI): Interpreter {
   return {
     fs: internals.FS,
     run: (entrypoint, env) => {
-      const [exit, memory] = run(APP_DIR, PYTHON_PACKAGES_DIR, entrypoint, JSON.stringify(env)).split(' ')
+      const [exit, memory] = run(APP_DIR, PYTHON_PACKAGES_DIR, BYTECODE_FILE, entrypoint, JSON.stringify(env)).split(
+        ' '
+      )
       return { exit: Number(exit), memory: memory === '1' }
     },
     onOutput: (stdout, stderr) => {
