@@ -293,13 +293,15 @@ describe("a lab's public page", () => {
     const { link } = await invite('--web')
     const stalled = new Set<Socket>()
     onTestFinished(() => stalled.forEach(socket => socket.destroy()))
-    for (let i = 0; i < 3 * LIMITS.connectionsPerHost; i++) {
+    // Below the connection rate, until one is refused. A header timeout would end it with a response.
+    let isRefused = false
+    for (let i = 0; i < 3 * LIMITS.connectionsPerHost && !isRefused; i++) {
       const socket = connect(port, '127.0.0.1').on('error', () => undefined)
-      stalled.add(socket.on('close', () => stalled.delete(socket)))
+      stalled.add(socket.on('close', () => (isRefused ||= socket.bytesRead === 0)))
       socket.resume().write('GET / HTTP/1.1\r\n')
-      await new Promise(resolve => setTimeout(resolve, 1000 / LIMITS.inboundConnectionRate.perSecond))
+      await new Promise(resolve => setTimeout(resolve, 1500 / LIMITS.inboundConnectionRate.perSecond))
     }
-    await until(async () => stalled.size <= LIMITS.connectionsPerHost, 3000)
+    await until(async () => isRefused)
     for (const socket of stalled) socket.destroy()
 
     await until(
