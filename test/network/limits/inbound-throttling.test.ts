@@ -53,7 +53,7 @@ it('closes a new connection of a throttled host that opens dozens of streams', a
   await untrusted.dial(a.node.getMultiaddrs())
   await until(() => a.node.getConnections().length === 1)
   lines[0]?.send(Buffer.concat(Array.from({ length: 40 }, (_, i) => yamuxHeader(1001 + 2 * i, 0, FRAME.window, SYN))))
-  await until(() => a.node.getConnections().length === 0, 3000)
+  await until(() => a.node.getConnections().length === 0)
 })
 
 /** Makes new shares wait an hour, as for a host far over its rate limit. */

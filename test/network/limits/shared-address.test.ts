@@ -39,7 +39,7 @@ describe('an attacker that shares a relay or proxy address', () => {
     const a = await startNode({ role: 'coordinator', profile: 'open', isKnown: peer => peer === known.peerId })
     await runUpDebt(a)
     await greet(known, a)
-    await until(() => a.ups.some(({ peer }) => peer === known.peerId), 3000)
+    await until(() => a.ups.some(({ peer }) => peer === known.peerId))
   })
 
   it('cannot lock out an own worker by exhausting the CPU budget', async () => {
@@ -82,7 +82,7 @@ describe('an attacker that shares a relay or proxy address', () => {
     const greeted = vi.spyOn(ConnectionSlots.prototype, 'greeted')
     onTestFinished(() => greeted.mockRestore())
     await greet(newcomer, a)
-    await until(() => greeted.mock.calls.some(([{ remotePeer }]) => remotePeer.equals(newcomer.node.peerId)), 3000)
+    await until(() => greeted.mock.calls.some(([{ remotePeer }]) => remotePeer.equals(newcomer.node.peerId)))
   })
 })
 
