@@ -57,6 +57,14 @@ describe.runIf(canRun('minio'))('the workers of a direct job', () => {
     expect(rig.proxy.seen.filter(it => it.isSigned && !isProbe(it))).toEqual([])
   })
 
+  it('compares differing results by content in the window, and delivers the right ones', async () => {
+    await rig.startWorker('volunteer')
+    await rig.startWorker('liar', ['--faults', JSON.stringify({ lie: true })])
+    const job = await rig.ended(await rig.submit('in', 'compared', 'public', '--direct', '--tolerance', '0.001'))
+    expect(job).toMatchObject({ state: 'COMPLETED', verification: { differences: expect.any(Array) } })
+    expect(await rig.objects('compared')).toEqual(expected)
+  })
+
   it("obeys the owner's setting", async () => {
     await writeFile(rig.path('settings.json'), JSON.stringify({ profile: 'always', buckets: false }))
     await rig.startWorker('own2', ['--config', rig.path('settings.json')])

@@ -6,7 +6,7 @@ import { TERMINAL } from '../../src/cli/terminal.ts'
 
 // The dashboard reads node metadata from the document on import.
 vi.stubGlobal('document', { querySelector: () => null })
-const { commandOf, draftOf, EMPTY, movedTo } = await import('../../src/dashboard/pages/new-job/draft.ts')
+const { bodyOf, commandOf, draftOf, EMPTY, movedTo } = await import('../../src/dashboard/pages/new-job/draft.ts')
 
 const jobOf = (owner: string): ListedJob =>
   ({
@@ -87,4 +87,15 @@ it('keeps backslashes outside quotes, where fish would treat them as escapes', (
   const command = commandOf({ ...EMPTY, app: 'tool', name }, [])
   expect(command).toContain(String.raw`--name ''\\''\''; echo ran #'`)
   expect(execFileSync('sh', ['-c', `printf '%s\\n' ${command}`], { encoding: 'utf8' }).split('\n')).toContain(name)
+})
+
+it('sends "direct" only with a destination, which gets the secret of the input', () => {
+  const draft = { ...EMPTY, app: 'a@1.0', address: 's3://b/in/', secret: 'key', config: { direct: true } }
+  expect(bodyOf(draft, draft.app, [])).toEqual(expect.objectContaining({ config: {} }))
+  const direct = { ...draft, destination: 's3://b/out/' }
+  expect(bodyOf(direct, draft.app, [])).toMatchObject({
+    config: { direct: true },
+    dataDestination: { params: { bucketName: 'b', name: '/out/', secretId: 'key' } }
+  })
+  expect(commandOf(direct, [])).toMatch(/--direct .*--out '?s3:\/\/b\/out\//s)
 })

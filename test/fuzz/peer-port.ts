@@ -11,6 +11,7 @@ import { DialPolicy } from '../../src/network/limits/dial-policy.ts'
 import { AdmissionTickets } from '../../src/network/libp2p/admission-tickets.ts'
 import { JOIN_PROTOCOL, serveJoins } from '../../src/network/join-protocol.ts'
 import { createNode, type NetworkNode } from '../../src/network/libp2p/node.ts'
+import { SIGNED_READS, SIGNED_TRANSFERS } from '../../src/network/signed-transfers.ts'
 import { PeerFault } from '../../src/network/peer-faults.ts'
 import { parseMessage } from '../../src/network/json-request.ts'
 import { framed, StreamReader } from '../../src/network/stream-io.ts'
@@ -24,13 +25,16 @@ import { accepts } from './verdicts.ts'
 const JOIN = { endsAt: 1, name: 'laptop', proof: 'p'.repeat(43) }
 
 export function joinsAndSecrets(): Target {
+  const GRANT = { url: 'https://example.org/key', headers: { 'if-match': 'a' }, isOwners: false }
   const samples = [
     [JOIN_PROTOCOL.request, JOIN],
     [JOIN_PROTOCOL.response, { name: 'desk', proof: JOIN.proof }],
     [JOIN_PROTOCOL.response, { proof: JOIN.proof, refusal: 'it has ended', remedy: 'ask for another' }],
     [APP_SECRETS.request, { jobId: 'j-aaaaaaaaaaaaaaaa' }],
     [APP_SECRETS.response, { variables: { TOKEN: 'secret' } }],
-    [APP_SECRETS.response, { refusal: 'no lease' }]
+    [APP_SECRETS.response, { refusal: 'no lease' }],
+    [SIGNED_READS.response, { grant: GRANT }],
+    [SIGNED_TRANSFERS.request, { grant: GRANT, sha256: 'ab'.repeat(32), size: 1, timeoutMs: 1 }]
   ] as const
   return {
     name: 'joins and secrets',

@@ -69,6 +69,14 @@ describe.skipIf(!hasBrowser)('a private job whose block names a member has squat
     expect(await saved()).toMatchObject({ partitioner: 'passthrough', assembler })
   })
 
+  it('can be copied as a direct job between buckets', async () => {
+    await go(`/new?like=${id}`)
+    await page.getByLabel('URL', { exact: true }).fill('az://data/in/')
+    await page.getByLabel('Output URL').fill('az://data/out/')
+    await page.getByLabel('Leave the data in its buckets').check()
+    expect(await saved()).toMatchObject({ config: { direct: true }, dataDestination: { params: { name: '/out/' } } })
+  })
+
   it("labels the member's app with its owner in the retry dialog", async () => {
     await go(`/jobs/${id}`)
     await page.getByRole('button', { name: 'Retry failed chunks' }).click()
