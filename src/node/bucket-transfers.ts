@@ -94,8 +94,7 @@ export class BucketTransfers {
     const stall = new Watchdog(STALL_MS, () => new Error('it has stalled'), signal, this.#closing.signal)
     try {
       if ((this.#fallbacks.get(peer) ?? 0) > performance.now()) return false
-      const connection = connectionTo(this.#node as Libp2p, peer)
-      const { grant } = await sendJsonRequest(connection, SIGNED_READS, { sha256 }, stall.signal)
+      const grant = await this.#askFor(peer, sha256, stall.signal).catch(() => undefined)
       if (grant === undefined) return false
       await this.#download(peer, grant, size, stall, async data => {
         await into.put(data, { expect: sha256, maxBytes: size, signal: stall.signal })
@@ -116,6 +115,10 @@ export class BucketTransfers {
   async close(): Promise<void> {
     this.#closing.abort(new Error('the node is closing'))
     for (const connections of this.#connections.values()) await connections.close()
+  }
+
+  async #askFor(peer: string, sha256: string, signal: AbortSignal): Promise<Grant | undefined> {
+    return (await sendJsonRequest(connectionTo(this.#node as Libp2p, peer), SIGNED_READS, { sha256 }, signal)).grant
   }
 
   async #transfer(peer: string, { grant, sha256, size }: TransferRequest, signal: AbortSignal): Promise<string> {

@@ -10,6 +10,7 @@ import { LIMITS } from '../../../model/limits.ts'
 import type { BorrowingStore, FileContent } from '../../../model/services.ts'
 import { MIB } from '../../../model/units.ts'
 import { inParallel } from '../../../util/in-parallel.ts'
+import { attemptsIn } from '../../attempt.ts'
 import { type Chunk, isStored, type Job, type JobRecord } from '../../job-state.ts'
 import { RESULTS } from '../../tables.ts'
 import { isTrusted } from '../../verification/trust.ts'
@@ -124,7 +125,7 @@ export async function stageFromWorker(
   })
 }
 
-const decisionOf = (chunk: Chunk | undefined): string => `${chunk?.state} ${chunk?.epoch} ${chunk?.value}`
+const decisionOf = (chunk: Chunk | undefined): string => `${chunk?.state} ${chunk?.epoch} ${chunk?.storedAt}`
 
 /** Chunks whose results in the window can be staged or deleted. */
 function unsettled({ results, job }: JobWindow): readonly number[] {
@@ -181,29 +182,38 @@ async function stageMore(io: CoordinatorIo, window: JobWindow, signal: AbortSign
   await window.nextChange()
 }
 
-/** Moves a chunk's accepted files to the bucket or the blob store. Others stay while it may be compared again. */
+/**
+ * Moves a chunk's accepted files to the bucket or the blob store, and deletes rejected ones. Until the chunk is paid,
+ * an equivalent result may be compared again, when its worker no longer has it. So its files are staged too.
+ */
 async function settle(io: CoordinatorIo, window: JobWindow, index: number, signal: AbortSignal): Promise<void> {
   const { job } = window
   const chunk = job.chunks[index]
-  const [decision, isFinal] = [decisionOf(chunk), !isStored(chunk)]
+  const decision = decisionOf(chunk)
+  const supporters = isStored(chunk) ? attemptsIn(chunk, 'VERIFIED', 'REVEALED') : []
+  const equivalent = hashesOf(supporters.flatMap(({ result }) => result.files ?? []))
   await io.flushed()
-  const accepted = (await RESULTS.get(io.store, [job.record.id, index])) ?? []
-  const staged = new Set(stagedAmong(job.record, accepted).map(({ sha256 }) => sha256))
-  const moved = new Set<string>()
+  const files = (await RESULTS.get(io.store, [job.record.id, index])) ?? []
+  const [accepted, staged] = [hashesOf(files), hashesOf(stagedAmong(job.record, files))]
   const seen = new Map(window.results.get(index)?.files)
-  for (const { sha256 } of accepted) {
-    const file = seen.get(sha256)
-    if (file === undefined || moved.has(sha256)) continue
-    await (staged.has(sha256) ? stage(io, window, file, signal) : keep(io, job, file, signal))
-    moved.add(sha256)
+  const done: string[] = []
+  for (const [sha256, file] of seen) {
+    if (accepted.has(sha256)) await (staged.has(sha256) ? stage(io, window, file, signal) : keep(io, job, file, signal))
+    else if (equivalent.has(sha256)) {
+      if (file.size < MIN_SIGNED_BYTES) continue
+      await stage(io, window, file, signal)
+    }
+    done.push(sha256)
   }
   const slot = window.results.get(index)
   if (slot === undefined || decision !== decisionOf(job.chunks[index])) return
   // a worker that is slow to deliver another result must hold up neither this one nor the job
-  for (const sha256 of isFinal ? seen.keys() : moved) slot.obsolete.add(sha256)
+  for (const sha256 of done) slot.obsolete.add(sha256)
   if ([...slot.files.keys()].every(sha256 => seen.has(sha256))) slot.settledAs = decision
   await window.dropObsolete(index)
 }
+
+const hashesOf = (files: readonly FileRef[]): ReadonlySet<string> => new Set(files.map(({ sha256 }) => sha256))
 
 async function stage(io: CoordinatorIo, { job, staging }: JobWindow, file: WindowFile, signal: AbortSignal) {
   if ((await staging.find(file.sha256)) !== undefined) return
