@@ -55,7 +55,8 @@ async function besideRclone(rig: BucketRig, count: number): Promise<void> {
     (await cpuSecondsOf(rig, rig.rcloneCommand('copy', rig.path('down'), 's3:data/up')))
   const inputMiB = (count * OBJECT_BYTES) / MIB
   console.log(`${count} objects, ${inputMiB} MiB; rclone down and up: ${rcloneSeconds.toFixed(1)} CPU seconds`)
-  for (const isDirect of [false, true]) {
+  // direct first, or its results would be stored on the coordinator already
+  for (const isDirect of [true, false]) {
     const [out, name] = isDirect ? ['direct', 'with --direct'] : ['copied', 'without --direct']
     const run = await runJob(rig, out, isDirect)
     if (JSON.stringify(Object.entries(await rig.objects(out)).sort()) !== JSON.stringify(Object.entries(expected)))
@@ -65,8 +66,12 @@ async function besideRclone(rig: BucketRig, count: number): Promise<void> {
     report('  coordinator CPU ÷ rclone', run.cpuSeconds / rcloneSeconds, isDirect ? 0.3 : 2, '')
     report('  time to the first result', run.firstSeconds, 3, 's')
     report('  peak disk', run.peakDiskMiB, isDirect ? 256 : undefined, 'MiB')
+    if (isDirect) await reportBytes(rig, inputMiB)
   }
-  // a run of its own, since the proxy that counts the bytes takes CPU time
+}
+
+/** A run of its own, since the proxy that counts the bytes takes CPU time. */
+async function reportBytes(rig: BucketRig, inputMiB: number): Promise<void> {
   const before = await peerBytes(rig)
   await runJob(rig, 'counted', true, 'proxy')
   const bytes = rig.proxy.unsignedBytes + (await peerBytes(rig)) - before

@@ -1,6 +1,7 @@
 import { writeFile } from 'node:fs/promises'
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFailed } from 'vitest'
 import type { JobView } from '../../src/model/job.ts'
+import { MIB } from '../../src/model/units.ts'
 import { builtRelease, mainOf } from '../upgrade/releases.ts'
 import { BucketRig, canRun, type ENDPOINTS, type Hashes } from './rig.ts'
 import { isProbe, refuseUnsignedHeaders, type SeenRequest } from './s3-proxy.ts'
@@ -11,7 +12,7 @@ describe.runIf(canRun('minio'))('the workers of a direct job', () => {
   let rig: BucketRig
   let expected: Hashes
   beforeAll(async () => {
-    rig = await BucketRig.start('minio')
+    rig = await BucketRig.start('minio', 1024)
     await Promise.all([rig.startCoordinator(), rig.fill('in', COUNT)])
     expected = await rig.expected('in')
   })
@@ -90,5 +91,16 @@ describe.runIf(canRun('minio'))('the workers of a direct job', () => {
     expect(rig.proxy.seen.filter(it => it.isSigned && !isProbe(it))).toEqual([])
     const path = `/v1/computing/content/${(await member.outputs(id))[0]?.sha256}`
     expect([(await member.request('GET', path)).status, (await other.request('GET', path)).status]).toEqual([200, 404])
+  })
+
+  it('decides disputes whose results exceed the disk', async () => {
+    await rig.fill('many', 10, 2 * MIB)
+    await rig.shrinkDisk(14)
+    await rig.startWorker('volunteer')
+    await rig.startWorker('liar2', ['--faults', JSON.stringify({ lie: true })])
+    const job = await rig.ended(await rig.submit('many', 'disputed', 'public'))
+    expect(job).toMatchObject({ state: 'COMPLETED', direct: {}, strikes: expect.toSatisfy(count => count > 0) })
+    expect((await rig.machine('volunteer'))?.['strikes']).toBe(0)
+    expect(await rig.objects('disputed')).toEqual(await rig.expected('many'))
   })
 })

@@ -48,7 +48,7 @@ async function setUp(options: Partial<BucketTransferOptions> = {}, served = BYTE
     ask: async (content: { sha256?: string; size: number }) =>
       await delegate.transfer(self, content, async () => grant, signal),
     fetch: async (into = memoryBlobs()) => {
-      const input = { sha256: Buffer.from(REF.sha256, 'hex'), size: REF.size }
+      const input = { sha256: Buffer.from(REF.sha256, 'hex'), size: REF.size, inline: new Uint8Array() }
       transfers.noteLeases({ peer, messages: [{ lease: Lease.decode(Lease.encode({ input, isInBucket: true })) }] })
       return await transfers.fetch(peer, REF, into, signal)
     }
@@ -74,9 +74,12 @@ it.each<readonly [string, Partial<BucketTransferOptions>, { sha256?: string; siz
   expect([await ask(content), received, isAvailable()]).toEqual([undefined, [], false])
 })
 
-it.each(["THE content of an object", "a longer content than that of the lease"])('stores no input that differs from its lease', async served => {
-  const { fetch, received } = await setUp({}, Buffer.from(served))
-  const into = memoryBlobs()
-  expect([await fetch(into), await fetch(into), await into.has(REF.sha256)]).toEqual([false, false, false])
-  expect(received, 'the second goes straight to the coordinator').toHaveLength(1)
-})
+it.each(['THE content of an object', 'a longer content than that of the lease'])(
+  'stores no input that differs from its lease',
+  async served => {
+    const { fetch, received } = await setUp({}, Buffer.from(served))
+    const into = memoryBlobs()
+    expect([await fetch(into), await fetch(into), await into.has(REF.sha256)]).toEqual([false, false, false])
+    expect(received, 'the second goes straight to the coordinator').toHaveLength(1)
+  }
+)

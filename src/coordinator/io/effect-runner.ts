@@ -12,7 +12,7 @@ import type { Job } from '../job-state.ts'
 import type { Turn } from '../turn.ts'
 import { assembleJob } from './assemble.ts'
 import { feedWindow, prepareLease } from './buckets/direct-input.ts'
-import { drainWindow, withChunkContent } from './buckets/direct-results.ts'
+import { awaitSpaceForRun, drainWindow, withChunkContent } from './buckets/direct-results.ts'
 import { removeStagingAreas } from './buckets/staging.ts'
 import { removeWindows, stopWindows, windowOf } from './buckets/window.ts'
 import { CheckpointTransfers } from './checkpoint-transfers.ts'
@@ -142,6 +142,7 @@ export class EffectRunner {
           effect.attempt.jobId,
           async (job, signal) => {
             if (effect.delayMs !== undefined) await rest(effect.delayMs)
+            await awaitSpaceForRun(io, job, effect.attempt.chunk, signal)
             await withChunkContent(io, job, effect.attempt.chunk, async ofChunk => {
               const outcome = await runReference(ofChunk, job, effect.attempt, signal)
               await io.blobs.sync()

@@ -22,8 +22,8 @@ type Sized = readonly { readonly size?: number }[]
 
 /** Partitioners whose chunks are a second copy of the input. */
 const COPYING: readonly string[] = ['rows', 'lines', 'bytes']
-/** A window must hold a chunk that runs, its result, and the next chunk. */
-const WINDOW_OBJECTS = 3
+/** A window must hold the next chunk, and the input and two copies of the result of a chunk that is audited. */
+const WINDOW_OBJECTS = 4
 
 export interface DiskNeed {
   readonly inputBytes: number

@@ -16,7 +16,7 @@ import { slotsOf } from '../../workers.ts'
 import type { CoordinatorIo } from '../coordinator-io.ts'
 import { backlogBytes } from './direct-results.ts'
 import { isListed, type ListedObject, postListedSource } from './listing.ts'
-import { type JobWindow, windowOf } from './window.ts'
+import { type JobWindow, LOW_DISK, windowOf } from './window.ts'
 
 /** Ingest runs ahead of the leases by this many bytes, within a range of chunks. */
 const AHEAD = { bytes: 48 * MIB, minChunks: 4, maxChunks: 512 } as const
@@ -80,12 +80,15 @@ class Pace {
     return (isNear || (!isStored && ahead < 2 * this.#countSlots())) && backlogBytes(this.#window) <= MAX_BACKLOG_BYTES
   }
 
-  /** A chunk that is not next leaves space for one that is, and for a result. */
+  /** A chunk that is not next must not make the disk low, or it would be evicted again. */
   async #hasSpace(index: number): Promise<boolean> {
     const { chunks, freshFrom } = this.#window.job
     const size = chunks[index]?.input.size ?? 0
     if (size < MIN_SIGNED_BYTES || index <= freshFrom) return true
-    return (await this.#io.reserve.spareBytes()) - this.#window.loadingBytes >= 3 * size
+    return (
+      (await this.#io.reserve.spareBytes()) - this.#window.loadingBytes - size >=
+      Math.max(LOW_DISK.bytes, LOW_DISK.objects * size)
+    )
   }
 
   #countSlots(): number {

@@ -17,11 +17,12 @@ import { isTrusted } from '../../verification/trust.ts'
 import type { CoordinatorIo } from '../coordinator-io.ts'
 import { acquireUploadPermit } from '../user-permits.ts'
 import type { WindowFile } from './window-files.ts'
-import { type JobWindow, type ResultSlot, windowOf } from './window.ts'
+import { type JobWindow, windowOf } from './window.ts'
 
 /** Small results stay on the coordinator until delivery, which takes fewer requests, but only this much of them. */
 const KEPT_BYTES = 48 * MIB
 const CONCURRENCY = 8
+const SPACE_WAIT_MS = 60_000
 const READ_BYTES = 256 * 1024
 
 /** The files of a chunk's result that go to the bucket. Files that are not verified are never delivered. */
@@ -44,29 +45,51 @@ export async function withChunkContent<T>(
   const window = windowOf(io, job)
   if (window === undefined) return await step(io)
   await window.recovered
-  const slot = window.slotOf(chunk)
-  slot.users++
+  const pinned = new Set<string>()
+  const pin = (sha256: string): void => {
+    if (!pinned.has(sha256)) window.pin(chunk, sha256, 1)
+    pinned.add(sha256)
+  }
   try {
-    return await step({ ...io, blobs: chunkStore(io.blobs, window, chunk, slot) })
+    return await step({ ...io, blobs: chunkStore(io.blobs, window, chunk, pin) })
   } finally {
-    slot.users--
-    await window.dropObsolete(chunk)
+    for (const sha256 of pinned) window.pin(chunk, sha256, -1)
+  }
+}
+
+/** A reference run that finds no space counts against its chunk, and the window makes space within seconds. */
+export async function awaitSpaceForRun(io: CoordinatorIo, job: Job, chunk: number, signal: AbortSignal): Promise<void> {
+  const window = windowOf(io, job)
+  // its input, its result, and the sandbox's copy of that
+  const bytes = 3 * (job.chunks[chunk]?.input.size ?? 0)
+  for (const end = io.clock.now() + SPACE_WAIT_MS; window !== undefined && io.clock.now() < end;) {
+    if (signal.aborted || (await io.reserve.spareBytes()) - window.loadingBytes >= bytes) return
+    await window.nextChange()
   }
 }
 
 /** The blob store, extended by a chunk's input and by its results in the window or the bucket. */
-function chunkStore(blobs: BorrowingStore, window: JobWindow, chunk: number, slot: ResultSlot): BorrowingStore {
+function chunkStore(
+  blobs: BorrowingStore,
+  window: JobWindow,
+  chunk: number,
+  pin: (sha256: string) => void
+): BorrowingStore {
   const { staging, signal } = window
+  const find = (sha256: string): WindowFile | undefined => {
+    pin(sha256)
+    return window.results.get(chunk)?.files.get(sha256)
+  }
   const size: BorrowingStore['size'] = async sha256 =>
-    slot.files.get(sha256)?.size ?? (await blobs.size(sha256)) ?? (await staging.find(sha256))?.size
+    find(sha256)?.size ?? (await blobs.size(sha256)) ?? (await staging.find(sha256))?.size
   const inWindow = async (sha256: string): Promise<FileContent | undefined> => {
-    let file = slot.files.get(sha256)
+    let file = find(sha256)
     if (file === undefined) {
       if (await blobs.has(sha256)) return undefined
       if (window.job.chunks[chunk]?.input.sha256 === sha256) return (await window.input(chunk)).content
       const staged = await staging.find(sha256)
       if (staged === undefined) return undefined
-      file = await window.putResult(chunk, staging.read(staged, sha256, signal), { signal })
+      file = await window.putResult(chunk, staging.read(staged, sha256, signal), { signal }, pin)
     }
     return { hostPath: file.hostPath, isStored: true }
   }
@@ -83,7 +106,7 @@ function chunkStore(blobs: BorrowingStore, window: JobWindow, chunk: number, slo
     put: async (data, options = {}) => {
       if ((options.maxBytes ?? Infinity) <= LIMITS.inlineBytes) return await blobs.put(data, options)
       const stream = data instanceof Uint8Array ? Readable.from([data]) : data
-      const { sha256, size } = await window.putResult(chunk, stream, options)
+      const { sha256, size } = await window.putResult(chunk, stream, options, pin)
       return { sha256, size }
     },
     sync: async () => await blobs.sync(),
@@ -165,9 +188,13 @@ export async function stageAll(io: CoordinatorIo, window: JobWindow, signal: Abo
 async function stageMore(io: CoordinatorIo, window: JobWindow, signal: AbortSignal): Promise<void> {
   const { settling, job } = window
   signal.throwIfAborted()
-  for (const chunk of unsettled(window)) {
+  const steps = [
+    ...unsettled(window).map(chunk => [chunk, settle] as const),
+    ...(window.isDiskLow ? spillable(window) : []).map(chunk => [chunk, spill] as const)
+  ]
+  for (const [chunk, step] of steps) {
     if (settling.size >= CONCURRENCY || settling.has(chunk)) continue
-    const done = settle(io, window, chunk, signal).catch((error: unknown) => {
+    const done = step(io, window, chunk, signal).catch((error: unknown) => {
       if (signal.aborted) return
       io.post({ kind: 'step-failed', jobId: job.record.id, error: errorView(asNightshiftError(error)) })
     })
@@ -192,10 +219,11 @@ async function settle(io: CoordinatorIo, window: JobWindow, index: number, signa
   const decision = decisionOf(chunk)
   const supporters = isStored(chunk) ? attemptsIn(chunk, 'VERIFIED', 'REVEALED') : []
   const equivalent = hashesOf(supporters.flatMap(({ result }) => result.files ?? []))
-  await io.flushed()
+  const slot = window.slotOf(index)
+  const [seen, { version }] = [new Map(slot.files), slot]
+  await io.caughtUp()
   const files = (await RESULTS.get(io.store, [job.record.id, index])) ?? []
   const [accepted, staged] = [hashesOf(files), hashesOf(stagedAmong(job.record, files))]
-  const seen = new Map(window.results.get(index)?.files)
   const done: string[] = []
   for (const [sha256, file] of seen) {
     if (accepted.has(sha256)) await (staged.has(sha256) ? stage(io, window, file, signal) : keep(io, job, file, signal))
@@ -205,12 +233,33 @@ async function settle(io: CoordinatorIo, window: JobWindow, index: number, signa
     }
     done.push(sha256)
   }
-  const slot = window.results.get(index)
-  if (slot === undefined || decision !== decisionOf(job.chunks[index])) return
-  // a worker that is slow to deliver another result must hold up neither this one nor the job
-  for (const sha256 of done) slot.obsolete.add(sha256)
-  if ([...slot.files.keys()].every(sha256 => seen.has(sha256))) slot.settledAs = decision
-  await window.dropObsolete(index)
+  if (slot.version !== version || decision !== decisionOf(job.chunks[index])) return
+  slot.settledAs = decision
+  await window.dropResults(index, done)
+}
+
+/** Undecided chunks with results that no step is using. Disputes could otherwise fill a small disk, and never end. */
+function spillable({ results, job }: JobWindow): readonly number[] {
+  return [...results].flatMap(([index, { files, pins }]) =>
+    isUndecided(job.chunks[index]) && [...files.keys()].some(sha256 => !pins.has(sha256)) ? index : []
+  )
+}
+
+const isUndecided = (chunk: Chunk | undefined): boolean => chunk?.state === 'ACTIVE' || chunk?.state === 'PENDING'
+
+/** Deletes results that can be fetched from their workers again, and stages those that were computed here. */
+async function spill(io: CoordinatorIo, window: JobWindow, index: number, signal: AbortSignal): Promise<void> {
+  const slot = window.slotOf(index)
+  const { version } = slot
+  const idle = [...slot.files.values()].filter(({ sha256 }) => !slot.pins.has(sha256))
+  // a step may have reported them as stored
+  await io.caughtUp()
+  for (const file of idle) if (!slot.fetched.has(file.sha256)) await stage(io, window, file, signal)
+  if (slot.version === version && isUndecided(window.job.chunks[index]))
+    await window.dropResults(
+      index,
+      idle.map(({ sha256 }) => sha256)
+    )
 }
 
 const hashesOf = (files: readonly FileRef[]): ReadonlySet<string> => new Set(files.map(({ sha256 }) => sha256))

@@ -24,7 +24,8 @@ import { type WindowFile, WindowFiles } from './window-files.ts'
 
 /** Above this, inputs that no worker is about to fetch are evicted. */
 const CACHED_INPUT_BYTES = 96 * MIB
-const LOW_DISK_BYTES = 32 * MIB
+/** With less space than either, the window keeps only what is in use. Comparing results takes several objects. */
+export const LOW_DISK = { bytes: 32 * MIB, objects: 8 } as const
 const DOWNLOADS_PER_USER = 16
 const SPACE_POLL_MS = 250
 const POLL_MS = { min: 20, max: 1000 } as const
@@ -34,10 +35,12 @@ type Input = BlobRef & { readonly content: FileContent }
 /** The results of one chunk that are in the window. */
 export interface ResultSlot {
   readonly files: Map<string, WindowFile>
-  /** those that are staged or not needed */
-  readonly obsolete: Set<string>
-  /** steps that use them */
-  users: number
+  /** those that only a worker has sent, which keeps them until the chunk is decided */
+  readonly fetched: Set<string>
+  /** content that steps are using, with their number */
+  readonly pins: Map<string, number>
+  /** counts the changes of `pins` */
+  version: number
   /** the decision that its files were last staged for */
   settledAs?: string
 }
@@ -55,11 +58,12 @@ export class JobWindow {
   readonly settling = new Map<number, Promise<void>>()
   /** total size of the inputs that are being downloaded */
   loadingBytes = 0
+  isDiskLow = false
   readonly #io: CoordinatorIo
   readonly #files: WindowFiles
   readonly #inputs = new Map<number, Input>()
   readonly #loads = new Map<number, Promise<Input>>()
-  #waitingForSpace = 0
+  #largestBytes: number | undefined
   #change: Promise<void> | undefined
   #onChange: (() => void) | undefined
   #run = newRun()
@@ -82,10 +86,25 @@ export class JobWindow {
     return this.#run.signal
   }
 
+  get #largest(): number {
+    return (this.#largestBytes ??= this.job.record.spec.source.reduce((max, { size }) => Math.max(max, size), 0))
+  }
+
   slotOf(chunk: number): ResultSlot {
-    const slot = this.results.get(chunk) ?? { files: new Map(), obsolete: new Set(), users: 0 }
+    const slot = this.results.get(chunk) ?? { files: new Map(), fetched: new Set(), pins: new Map(), version: 0 }
     this.results.set(chunk, slot)
     return slot
+  }
+
+  /** Protects a chunk's input or result from deletion, or with -1 ends that. */
+  pin(chunk: number, sha256: string, by: 1 | -1): void {
+    const slot = this.slotOf(chunk)
+    const count = (slot.pins.get(sha256) ?? 0) + by
+    if (count > 0) slot.pins.set(sha256, count)
+    else slot.pins.delete(sha256)
+    slot.version++
+    delete slot.settledAs
+    if (slot.files.size + slot.pins.size === 0) this.results.delete(chunk)
   }
 
   /** The input of a chunk, if it is here and in memory. */
@@ -141,10 +160,8 @@ export class JobWindow {
   async #whenSpaceAllows(bytes: number, signal: AbortSignal, download: () => Promise<Input>): Promise<Input> {
     const { reserve } = this.#io
     for (;;) {
-      while (bytes >= MIB && (await reserve.spareBytes()) < bytes + this.loadingBytes) {
-        this.#waitingForSpace++
-        await delay(SPACE_POLL_MS, undefined, { signal }).finally(() => this.#waitingForSpace--)
-      }
+      while (bytes >= MIB && (await reserve.spareBytes()) < bytes + this.loadingBytes)
+        await delay(SPACE_POLL_MS, undefined, { signal })
       this.loadingBytes += bytes
       let release: (() => void) | undefined
       try {
@@ -172,52 +189,53 @@ export class JobWindow {
 
   /** Evicts the inputs of finished chunks and, if space is short, all that no lease needs now. */
   async evictInputs(): Promise<void> {
-    if (this.#inputs.size === 0) return
-    const isDiskLow = (await this.#io.reserve.spareBytes()) < LOW_DISK_BYTES
-    // a download that a lease needs must not wait for later chunks
-    const isBlocked = this.#waitingForSpace > 0 && this.loadingBytes === 0
+    if (this.#inputs.size + this.results.size === 0) return
+    const spare = await this.#io.reserve.spareBytes()
+    this.isDiskLow = spare < Math.max(LOW_DISK.bytes, LOW_DISK.objects * this.#largest)
     const { chunks, freshFrom, active, needsAttempt } = this.job
     let bytes = 0
     const evicted: Input[] = []
     for (const [index, input] of [...this.#inputs].reverse()) {
       const chunk = chunks[index]
-      const isAhead = index === freshFrom || (index > freshFrom && !isBlocked)
-      const isWanted = isAhead || (chunk !== undefined && isBeingFetched(chunk)) || this.#isInUse(index)
+      const isAhead = index === freshFrom || (index > freshFrom && (!this.isDiskLow || input.size < MIB))
+      const isPinned = this.results.get(index)?.pins.has(input.sha256) === true
+      const isWanted = isAhead || isPinned || (chunk !== undefined && isBeingFetched(chunk))
       const mayRunAgain = chunk?.state !== 'VERIFIED' && (active.has(index) || needsAttempt.has(index))
-      if (isWanted || (mayRunAgain && !isDiskLow && !isBlocked && bytes + input.size <= CACHED_INPUT_BYTES))
-        bytes += input.size
+      if (isWanted || (mayRunAgain && !this.isDiskLow && bytes + input.size <= CACHED_INPUT_BYTES)) bytes += input.size
       else if (this.#inputs.delete(index)) evicted.push(input)
     }
     await Promise.all(evicted.map(discard))
   }
 
-  #isInUse(chunk: number): boolean {
-    return (this.results.get(chunk)?.users ?? 0) > 0
-  }
-
-  async putResult(chunk: number, data: AsyncIterable<Uint8Array>, options: PutOptions): Promise<WindowFile> {
+  /** @param onStored called before anything can delete the file */
+  async putResult(
+    chunk: number,
+    data: AsyncIterable<Uint8Array>,
+    options: PutOptions,
+    onStored: (sha256: string) => void
+  ): Promise<WindowFile> {
     await this.recovered
     const file = await this.#files.putResult(chunk, data, options)
-    const slot = this.slotOf(chunk)
-    const known = slot.files.get(file.sha256)
-    delete slot.settledAs
-    slot.obsolete.delete(file.sha256)
-    if (known === undefined) slot.files.set(file.sha256, file)
-    else await removeFile(file.hostPath)
+    const { files, fetched } = this.slotOf(chunk)
+    const known = files.get(file.sha256)
+    if (options.expect === undefined) fetched.delete(file.sha256)
+    else if (known === undefined) fetched.add(file.sha256)
+    files.set(file.sha256, known ?? file)
+    onStored(file.sha256)
+    if (known !== undefined) await removeFile(file.hostPath)
     return known ?? file
   }
 
-  /** Deletes the obsolete results of a chunk, unless a step is using them. */
-  async dropObsolete(chunk: number): Promise<void> {
-    const slot = this.results.get(chunk)
-    if (slot === undefined || slot.users > 0) return
-    const dropped = [...slot.obsolete].flatMap(sha256 => slot.files.get(sha256) ?? [])
-    slot.obsolete.clear()
+  /** Deletes results of a chunk, apart from those that a step is using. */
+  async dropResults(chunk: number, hashes: readonly string[]): Promise<void> {
+    const { files, fetched, pins } = this.slotOf(chunk)
+    const dropped = hashes.flatMap(sha256 => (pins.has(sha256) ? [] : (files.get(sha256) ?? [])))
     for (const { sha256 } of dropped) {
-      slot.files.delete(sha256)
+      files.delete(sha256)
+      fetched.delete(sha256)
       this.#io.locks.unaccepted.forget(sha256)
     }
-    if (slot.files.size === 0) this.results.delete(chunk)
+    if (files.size + pins.size === 0) this.results.delete(chunk)
     await Promise.all(dropped.map(async ({ hostPath }) => await removeFile(hostPath)))
   }
 
