@@ -94,7 +94,7 @@ async function runJob(rig: BucketRig, out: string, direct: boolean, secret: keyo
   let job = (await rig.api.submit(request)) as JobView
   let [firstSeconds, peakDiskMiB] = [Infinity, 0]
   while (!ended(job)) {
-    await sleep(firstSeconds === Infinity ? 100 : 500)
+    await sleep(firstSeconds === Infinity ? 100 : 1000)
     job = (await rig.api.job(job.id)) as JobView
     if (job.chunks.done === 0) continue
     firstSeconds = Math.min(firstSeconds, elapsed())

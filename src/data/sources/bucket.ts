@@ -72,15 +72,18 @@ export function bucketStore(
     path: structuredClone(checkRelativePath(path)),
     size: object.size,
     object,
-    open: async function* (start, signal) {
-      if (start >= (object.size ?? Infinity)) return
-      try {
-        yield* await bucket.read(object, start, signal)
-      } catch (error) {
-        throw translateError('NS_E_INPUT_UNREADABLE', error)
-      }
-    }
+    // each generator function has a prototype of its own, and there may be 100,000 files
+    open: (start, signal) => read(object, start, signal)
   })
+
+  async function* read(object: StoredObject, start: number, signal: AbortSignal): AsyncGenerator<Uint8Array> {
+    if (start >= (object.size ?? Infinity)) return
+    try {
+      yield* await bucket.read(object, start, signal)
+    } catch (error) {
+      throw translateError('NS_E_INPUT_UNREADABLE', error)
+    }
+  }
 
   async function listFiles(signal: AbortSignal, onLargeListing?: () => Promise<void>): Promise<readonly RemoteFile[]> {
     const { dir, prefix, matches, maybeFile } = parseKeyPattern(location.path)

@@ -61,6 +61,8 @@ export class Listing {
   /** One chunk per file. A chunk without a hash waits for ingest. */
   async *chunks(source: readonly FileRef[]): AsyncGenerator<ChunkRef> {
     for (const [file, { sha256, size }] of source.entries()) {
+      // or one turn would write the records of all chunks
+      if (file % PAGE_OBJECTS === 0) await this.#io.caughtUp()
       if (!hasProvisionalKey({ sha256 })) yield { sha256, size }
       else {
         const { version = `${file}` } = (await this.#page(file))?.objects[file % PAGE_OBJECTS] ?? {}
