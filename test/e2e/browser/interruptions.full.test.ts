@@ -78,6 +78,21 @@ describe.runIf(await canBrowse('chromium'))('a lending tab', () => {
     expect(await lab.workers()).toMatchObject([{ peer, connected: true }])
   })
 
+  it('stores nothing under a token that has been replaced, and stands for election again', async () => {
+    const tab = await lending()
+    const withMeta = async (call: string): Promise<unknown> =>
+      await tab.evaluate(`new Promise(resolve => {
+        indexedDB.open('nightshift').onsuccess = ({ target: { result: database } }) =>
+          (database.transaction('meta', 'readwrite').objectStore('meta').${call}.onsuccess = ({ target }) =>
+            resolve(target.result))
+      })`)
+    await withMeta(`put('another tab', 'holder')`)
+    // a new offer is stored
+    await setCores(tab, 2)
+    await expect.poll(async () => await withMeta(`get('holder')`)).toMatch(/^[\d-]+$/)
+    await waitForState(tab, 'idle')
+  })
+
   it('returns a task that overflows its stack, which the coordinator then runs', async () => {
     await lending()
     const job = await lab.run('behave', ['recurse-520', 'recurse-1'], ONCE)
