@@ -1,5 +1,6 @@
 import { execFileSync } from 'node:child_process'
-import { readFileSync } from 'node:fs'
+import { readdirSync } from 'node:fs'
+import { tryReadText } from '../../src/util/try-read.ts'
 import { frameCount, lend, press, setCores, stateOf, stop, type Tab } from '../e2e/browser/browser.ts'
 import { type BrowserName, BROWSERS, WebLab } from '../e2e/browser/lab.ts'
 import buildWhenChanged from '../support/build.ts'
@@ -7,6 +8,7 @@ import { until } from '../support/command.ts'
 
 const ONCE = '--replicas 1'
 const START_TASKS = 20
+const TICK_MS = 10
 const APPS = { python: 'loop.py', c: 'loop.c' }
 /** Thousands of steps that take about a second. */
 const TRIAL_STEPS = { python: 3000, c: 200_000 }
@@ -27,19 +29,19 @@ export async function benchBrowser([name = 'chromium', seconds = '10', chunks = 
     await reportStart(lab, 'Node', volunteer)
     const loads = []
     for (const app of apps) {
-      const steps = await stepsFor(lab, app, Number(seconds))
+      const steps = await stepsFor(lab, volunteer, app, Number(seconds))
       const lines = Array.from({ length: Number(chunks) }, (_, chunk) => String(steps + chunk))
-      loads.push({ app, lines, nodeMs: await timeJob(lab, app, lines) })
+      loads.push({ app, lines, node: await timeJob(lab, volunteer, app, lines) })
     }
     await lab.machines.output('nightshift down', { on: volunteer })
 
     const host = await visitTwice(lab, name as BrowserName)
     await reportStart(lab, name, host)
-    for (const { app, lines, nodeMs } of loads) {
-      const tabMs = await timeJob(lab, app, lines)
-      const times = `${(tabMs / 1000).toFixed(1)} s, Node ${(nodeMs / 1000).toFixed(1)} s`
-      const ratio = (nodeMs / tabMs).toFixed(2)
-      console.log(`throughput ÷ Node's, ${app}, ${chunks} chunks of ${seconds} s: ${ratio} (goal 0.8); ${times}`)
+    for (const { app, lines, node } of loads) {
+      const tab = await timeJob(lab, host, app, lines)
+      const [byTime, byCpu] = [node.wallMs / tab.wallMs, node.cpuMs / tab.cpuMs].map(ratio => ratio.toFixed(2))
+      const load = `${app}, ${chunks} chunks of ${(node.wallMs / 1000 / lines.length).toFixed(1)} s`
+      console.log(`throughput ÷ Node's, ${load}: ${byTime} (goal 0.8); by CPU time ${byCpu}`)
     }
   } finally {
     await lab.close()
@@ -99,30 +101,29 @@ async function reportStart(lab: WebLab, who: string, host: string): Promise<void
   console.log(`CPU time to start a Python task, ${who}: ${seconds.toFixed(2)} s (goal 0.3)`)
 }
 
-/** Of the processes in a host's namespace, with their children that have ended. */
+/** Of the processes in a host's namespace and all their descendants: a sandbox has a namespace of its own. */
 function cpuMsOn(lab: WebLab, host: string): number {
-  const pids = execFileSync('ip', ['netns', 'pids', lab.machines.internet.of(host)], { encoding: 'utf8' })
-  let ms = 0
-  for (const pid of pids.trim().split('\n'))
-    try {
-      const stat = readFileSync(`/proc/${pid}/stat`, 'utf8')
-      const [user = 0, system = 0, childUser = 0, childSystem = 0] =
-        stat.split(') ')[1]?.split(' ').slice(11, 15).map(Number) ?? []
-      ms += 10 * (user + system + childUser + childSystem)
-    } catch {
-      // it has just ended
-    }
-  return ms
+  const roots = execFileSync('ip', ['netns', 'pids', lab.machines.internet.of(host)], { encoding: 'utf8' })
+  const pids = new Set(roots.trim().split('\n'))
+  const stats = readdirSync('/proc').flatMap(pid => {
+    const fields = /^\d+$/.test(pid) ? tryReadText(`/proc/${pid}/stat`)?.split(') ').at(-1)?.split(' ') : undefined
+    return fields === undefined ? [] : [{ pid, parent: fields[1], ticks: fields.slice(11, 15).map(Number) }]
+  })
+  for (const known of pids) for (const { pid, parent } of stats) if (parent === known) pids.add(pid)
+  return stats.flatMap(({ pid, ticks }) => (pids.has(pid) ? ticks : [])).reduce((ms, ticks) => ms + TICK_MS * ticks, 0)
 }
 
-/** Scales a trial, by the difference of two sizes. */
-async function stepsFor(lab: WebLab, app: App, seconds: number): Promise<number> {
+/** Scales a trial, by the difference in CPU time between two sizes. */
+async function stepsFor(lab: WebLab, host: string, app: App, seconds: number): Promise<number> {
   const steps = TRIAL_STEPS[app]
-  const [short, long] = [await timeJob(lab, app, [String(steps)]), await timeJob(lab, app, [String(6 * steps)])]
-  return Math.round((5 * steps * seconds * 1000) / (long - short))
+  await lab.run(app, [String(steps)], ONCE)
+  const short = await timeJob(lab, host, app, [String(steps)])
+  const long = await timeJob(lab, host, app, [String(6 * steps)])
+  return Math.round((5 * steps * seconds * 1000) / (long.cpuMs - short.cpuMs))
 }
 
-async function timeJob(lab: WebLab, app: App, lines: readonly string[]): Promise<number> {
-  const { createdAt, endedAt } = await lab.run(app, lines, ONCE)
-  return Number(endedAt) - Number(createdAt)
+async function timeJob(lab: WebLab, host: string, app: App, lines: readonly string[]) {
+  const before = cpuMsOn(lab, host)
+  const { createdAt, endedAt = NaN } = await lab.run(app, lines, ONCE)
+  return { wallMs: endedAt - createdAt, cpuMs: cpuMsOn(lab, host) - before }
 }

@@ -54,7 +54,7 @@ export function openChromium({ enter, profile }: BrowserHost, flags: readonly st
           if (exceptionDetails !== undefined) throw new Error(JSON.stringify(exceptionDetails))
           return result.value as T
         },
-        close: async () => void (await call('Target.closeTarget', { targetId }))
+        close: async () => await call<void>('Target.closeTarget', { targetId })
       }
     },
     close: async () => {

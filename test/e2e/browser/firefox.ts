@@ -54,7 +54,7 @@ export function openFirefox({ enter, profile }: BrowserHost): Browser {
       bridge.stdin.write(`${Buffer.byteLength(text)}:${text}`)
     })
   const session = call('WebDriver:NewSession')
-  const navigate = async (url: string): Promise<void> => void (await call('WebDriver:Navigate', { url }))
+  const navigate = async (url: string): Promise<void> => await call('WebDriver:Navigate', { url })
   return {
     pid: child.pid ?? 0,
     open: async url => {

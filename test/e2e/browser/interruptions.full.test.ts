@@ -115,7 +115,7 @@ describe.runIf(await canBrowse('chromium'))('a lending tab', () => {
 
     const ENDS = {
       closed: async (tab: ChromiumTab) => await tab.close(),
-      frozen: async (tab: ChromiumTab) => void (await tab.call('Page.setWebLifecycleState', { state: 'frozen' })),
+      frozen: async (tab: ChromiumTab) => await tab.call('Page.setWebLifecycleState', { state: 'frozen' }),
       // a discarded page gets no event
       discarded: (tab: ChromiumTab) => Promise.resolve(void tab.call('Page.crash').catch(() => undefined))
     }
