@@ -13,6 +13,7 @@ describe.each([
 ] as const)('a job of three times the disk, on %s', (server, writers) => {
   it.runIf(canRun(server))(
     'finishes on an own worker, a volunteer and a liar, through a kill of the coordinator',
+    { timeout: 1_800_000 },
     async () => {
       const rig = await BucketRig.start(server, DISK_MIB)
       onTestFinished(async () => await rig.close())

@@ -5,7 +5,7 @@ import { Watchdog } from '../../util/deadline.ts'
 import type { Chunk } from '../job-state.ts'
 import { isOwnOrAllowlisted } from '../verification/trust.ts'
 import { CHUNKS } from '../tables.ts'
-import { stageFromWorker } from './buckets/direct-results.ts'
+import { stageFromWorker, whenResultFits } from './buckets/direct-results.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import type { StepContent } from './content/job-locks.ts'
 
@@ -57,9 +57,10 @@ export async function fetchResultFiles(
     const isHarmless = io.hasAllContent(user) && result.unacceptedOf === undefined
     const skipsProof = isHarmless || from.some(peer => isOwnOrAllowlisted(io.state, peer))
     const wanted = { ...result, onHeld, ...(skipsProof ? {} : { onlyGivenFor: jobId }) }
-    if (job !== undefined && itsChunk?.state === 'VERIFIED' && itsChunk.value === value)
-      await stageFromWorker(io, job, result, signal)
-    const stored = await fetchFiles(io, content, wanted, unavailableAt, signal)
+    const isAccepted = job !== undefined && itsChunk?.state === 'VERIFIED' && itsChunk.value === value
+    if (isAccepted) await stageFromWorker(io, job, result, signal)
+    const fetch = async (): Promise<boolean> => await fetchFiles(io, content, wanted, unavailableAt, signal)
+    const stored = await (isAccepted ? whenResultFits(io, job, result, fetch, signal) : fetch())
     if (stored) await io.blobs.sync()
     // a faster worker's copy was accepted in the meantime
     if (itsChunk?.value === value && job?.active.has(chunk) === false)

@@ -38,7 +38,7 @@ export interface Bucket {
 export type BucketRefusal = readonly [why: string, remedy: string]
 
 export const ACCESS_DENIED = 'access is denied'
-const DELETE_CONCURRENCY = 16
+const DELETE_CONCURRENCY = 8
 
 /** Limits per input: file count, and total characters of keys and versions. */
 const MAX_FILES = LIMITS.inputFiles

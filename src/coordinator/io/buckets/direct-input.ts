@@ -1,4 +1,5 @@
 // How the input of a direct job gets its hashes, and reaches the workers.
+import { expectManyListeners } from '#timers'
 import { sha256Of } from '../../../fs/file-hash.ts'
 import { MIN_SIGNED_BYTES } from '../../../model/direct.ts'
 import { type FileRef, totalSize } from '../../../model/files.ts'
@@ -28,6 +29,7 @@ const CONCURRENCY = 32
 export async function feedWindow(io: CoordinatorIo, window: JobWindow, signal: AbortSignal): Promise<void> {
   const { job } = window
   const pace = new Pace(io, window)
+  expectManyListeners(signal)
   const left = job.chunks.flatMap(({ index }) => (index >= job.freshFrom ? index : []))
   await inParallel(left, CONCURRENCY, signal, async (index, stop) => {
     const { input, state } = job.chunks[index] as Chunk

@@ -68,6 +68,31 @@ export async function awaitSpaceForRun(io: CoordinatorIo, job: Job, chunk: numbe
   }
 }
 
+/**
+ * Fetches an accepted result when the window has space for it. A batch is accepted at once, and its transfers would
+ * each fill a part of a small disk, fail and start over.
+ */
+export async function whenResultFits<T>(
+  io: CoordinatorIo,
+  job: Job,
+  { chunk, files }: { readonly chunk: number; readonly files: readonly FileRef[] },
+  fetch: () => Promise<T>,
+  signal: AbortSignal
+): Promise<T> {
+  const window = windowOf(io, job)
+  if (window === undefined) return await fetch()
+  let bytes = 0
+  for (const { sha256, size } of files) if (size >= MIN_SIGNED_BYTES && !(await io.blobs.has(sha256))) bytes += size
+  // sizes are self-reported, and must not block the inputs
+  bytes = Math.min(bytes, 2 * Math.max(MIB, job.chunks[chunk]?.input.size ?? 0))
+  for (const end = io.clock.now() + SPACE_WAIT_MS; bytes > 0 && !signal.aborted && io.clock.now() < end;) {
+    if ((await io.reserve.spareBytes()) - window.loadingBytes >= bytes) break
+    await window.nextChange()
+  }
+  window.loadingBytes += bytes
+  return await fetch().finally(() => (window.loadingBytes -= bytes))
+}
+
 /** The blob store, extended by a chunk's input and by its results in the window or the bucket. */
 function chunkStore(
   blobs: BorrowingStore,

@@ -56,7 +56,7 @@ export class JobWindow {
   readonly recovered: Promise<void>
   /** chunks whose results are being staged */
   readonly settling = new Map<number, Promise<void>>()
-  /** total size of the inputs that are being downloaded */
+  /** total size of the inputs and accepted results that are being downloaded */
   loadingBytes = 0
   isDiskLow = false
   readonly #io: CoordinatorIo
