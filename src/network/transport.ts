@@ -1,5 +1,5 @@
 import { randomInt } from 'node:crypto'
-import type { Connection } from '@libp2p/interface'
+import type { Connection, Libp2p } from '@libp2p/interface'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import { Limiter } from '../util/limits/limiter.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
@@ -105,7 +105,7 @@ export interface TransportOptions extends ReachOptions {
   /** tells own workers where to fetch content; default: the protocol is not offered */
   readonly tracker?: TrackerServer
   /** serves signed requests to buckets; default: the protocols are not offered */
-  readonly buckets?: { readonly serve: (node: NetworkNode) => Promise<void> }
+  readonly buckets?: { readonly serve: (node: Libp2p) => Promise<void> }
   /** content that a peer may fetch apart from the store; default none */
   readonly granted?: FindGranted
 }
