@@ -20,7 +20,7 @@ function clear(index: ReadonlySet<number>): void {
   ;(index as Set<number>).clear()
 }
 
-export function countRun({ record }: Job, isReference: boolean): void {
+export function countExecution({ record }: Job, isReference: boolean): void {
   writable(record).executions++
   if (isReference) writable(record).referenceRuns++
 }

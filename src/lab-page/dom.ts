@@ -14,7 +14,7 @@ export function element<Tag extends keyof HTMLElementTagNameMap>(
 }
 
 /** Replaces the children, and hides the element if there are none. */
-export function fill(parent: HTMLElement, children: readonly Node[], toHide = parent): void {
+export function setChildren(parent: HTMLElement, children: readonly Node[], toHide = parent): void {
   parent.replaceChildren(...children)
   toHide.hidden = children.length === 0
 }

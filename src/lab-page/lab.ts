@@ -1,11 +1,11 @@
 import type { LabView, Rank, ShownJob } from '../model/lab-page.ts'
-import { byId, countText, element, figure, fill, hoursText, setText } from './dom.ts'
+import { byId, countText, element, figure, setChildren, hoursText, setText } from './dom.ts'
 
 let shownAbout: string | undefined
 
 /** Shows what everyone sees: the lab, its progress and its rankings. */
 export function showLab(lab: LabView): void {
-  fill(byId('lab-figures'), [
+  setChildren(byId('lab-figures'), [
     figure(hoursText(lab.hours), 'donated'),
     figure(countText(lab.results), lab.results === 1 ? 'result' : 'results'),
     figure(countText(lab.connected), lab.connected === 1 ? 'computer now' : 'computers now')
@@ -13,7 +13,7 @@ export function showLab(lab: LabView): void {
   // The server has rendered it, with raw HTML escaped.
   if (lab.aboutHtml !== shownAbout) byId('about').innerHTML = shownAbout = lab.aboutHtml
   byId('about').hidden = lab.aboutHtml === ''
-  fill(byId('jobs'), lab.jobs.map(jobItem), byId('work'))
+  setChildren(byId('jobs'), lab.jobs.map(jobItem), byId('work'))
   showRanking(byId('contributors'), lab.contributors)
   showRanking(byId('teams'), lab.teams)
   setText(byId('lend-line'), `nightshift lend ${lab.invitation}`)
@@ -36,5 +36,5 @@ function showRanking(table: HTMLTableElement, ranks: readonly Rank[]): void {
       element('td', countText(results))
     )
   )
-  fill(table.tBodies[0] as HTMLElement, rows, table)
+  setChildren(table.tBodies[0] as HTMLElement, rows, table)
 }

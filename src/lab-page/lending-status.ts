@@ -1,6 +1,6 @@
 import type { LabView } from '../model/lab-page.ts'
 import type { TabNotice, TabStatus, TabTask, TabTotals } from '../model/tab.ts'
-import { byId, countText, element, figure, fill, hoursText, setText } from './dom.ts'
+import { byId, countText, element, figure, setChildren, hoursText, setText } from './dom.ts'
 
 const MAX_TILES = 250
 
@@ -27,7 +27,7 @@ export class LendingStatus {
     document.title = state === 'working' ? `Computing for ${lab.name}` : lab.name
     setText(byId('state'), stateText(status, lab.name))
     Object.assign(byId<HTMLProgressElement>('download'), { hidden: state !== 'loading', value: progress ?? 0 })
-    fill(
+    setChildren(
       byId('tasks'),
       tasks.map(task => taskItem(task, lab))
     )
@@ -45,7 +45,7 @@ export class LendingStatus {
   showTotals({ hours, results, earned }: TabTotals): void {
     if (results === 0) return
     byId('key').hidden = false
-    fill(byId('own-figures'), [
+    setChildren(byId('own-figures'), [
       figure(hoursText(hours), 'from you'),
       figure(countText(results), results === 1 ? 'result' : 'results'),
       figure(Number(earned).toLocaleString('en', { maximumSignificantDigits: 3 }), 'ByteChips earned')
@@ -60,7 +60,7 @@ export class LendingStatus {
     const items = warnings.map(({ code, message }) =>
       element('li', message, element('details', element('summary', 'Details'), element('code', code)))
     )
-    fill(byId('warnings'), items)
+    setChildren(byId('warnings'), items)
   }
 }
 

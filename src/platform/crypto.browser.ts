@@ -3,7 +3,7 @@ import { ed25519 } from '@noble/curves/ed25519.js'
 import { equalBytes } from '@noble/curves/utils.js'
 import { sha256 } from '@noble/hashes/sha2.js'
 import { Buffer } from './buffer.browser.ts'
-import type { Sha256 } from './crypto.ts'
+import type { Sha256Hasher } from './crypto.ts'
 
 const encoder = new TextEncoder()
 
@@ -11,10 +11,10 @@ function bytesOf(data: string | Uint8Array): Uint8Array {
   return typeof data === 'string' ? encoder.encode(data) : data
 }
 
-class NobleSha256 implements Sha256 {
+class NobleSha256 implements Sha256Hasher {
   readonly #state = sha256.create()
 
-  update(data: string | Uint8Array): Sha256 {
+  update(data: string | Uint8Array): Sha256Hasher {
     this.#state.update(bytesOf(data))
     return this
   }
@@ -27,7 +27,7 @@ class NobleSha256 implements Sha256 {
   }
 }
 
-export function createSha256(): Sha256 {
+export function createSha256(): Sha256Hasher {
   return new NobleSha256()
 }
 

@@ -2,13 +2,13 @@ import { createHash, createPrivateKey, createPublicKey, hash, type KeyObject, si
 import { randomBytes as nodeRandomBytes, randomInt, timingSafeEqual as nodeTimingSafeEqual } from 'node:crypto'
 
 /** Strings are hashed as UTF-8. */
-export interface Sha256 {
-  update(data: string | Uint8Array): Sha256
+export interface Sha256Hasher {
+  update(data: string | Uint8Array): Sha256Hasher
   digest(): Buffer
   digest(encoding: 'hex'): string
 }
 
-export function createSha256(): Sha256 {
+export function createSha256(): Sha256Hasher {
   return createHash('sha256')
 }
 

@@ -1,7 +1,7 @@
 import { NightshiftError } from '../model/errors.ts'
 import type { PutOptions } from '../model/services.ts'
 
-export function checkSize(size: number, { maxBytes }: PutOptions): void {
+export function checkBlobSize(size: number, { maxBytes }: PutOptions): void {
   if (maxBytes === undefined || size <= maxBytes) return
   throw new NightshiftError('NS_E_TOO_LARGE', `content is larger than the ${maxBytes} bytes allowed here`, {
     remedy: 'make it smaller or raise the limit'

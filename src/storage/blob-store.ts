@@ -2,7 +2,6 @@ import { createHash, randomUUID } from 'node:crypto'
 import { createReadStream } from 'node:fs'
 import { type FileHandle, link, lstat, mkdir, open, readdir, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import { NightshiftError } from '../model/errors.ts'
 import {
   type BlobRef,
   type DurableBlobStore,
@@ -15,7 +14,7 @@ import { DiskReserve, noSpace } from '../fs/disk-reserve.ts'
 import { fsyncDirectory, moveByHardLink } from '../fs/replace-file.ts'
 import { removeFile } from '../fs/remove-tree.ts'
 import { ignoreMissing } from '../util/fallible.ts'
-import { checkHash, checkSize, missingBlob } from './blob-checks.ts'
+import { checkHash, checkBlobSize, missingBlob } from './blob-checks.ts'
 import type { ShortageOptions } from './database.ts'
 import { BLOB_KEY, SmallBlobs } from './small-blobs.ts'
 import { RootedDir } from '../fs/rooted-dir.ts'
@@ -144,7 +143,7 @@ class DirectoryBlobStore implements DirectoryStore {
   }
 
   async #putBytes(bytes: Uint8Array, options: PutOptions): Promise<BlobRef> {
-    checkSize(bytes.length, options)
+    checkBlobSize(bytes.length, options)
     const sha256 = createHash('sha256').update(bytes).digest('hex')
     checkHash(sha256, options)
     await this.#reserve.admit(bytes.length + RECORD_BYTES)
@@ -167,7 +166,7 @@ class DirectoryBlobStore implements DirectoryStore {
           const bytes = detachSmallView(part)
           options.signal?.throwIfAborted()
           size += bytes.length
-          checkSize(size, options)
+          checkBlobSize(size, options)
           await add(bytes)
           if (file === undefined) head.append(bytes)
           else {

@@ -1,8 +1,8 @@
 import { createSha256 } from '#crypto'
 import type { BlobRef, DurableBlobStore, PutOptions } from '../model/services.ts'
-import { checkHash, checkSize, missingBlob } from '../storage/blob-checks.ts'
+import { checkHash, checkBlobSize, missingBlob } from '../storage/blob-checks.ts'
 import { ByteQueue } from '../util/byte-queue.ts'
-import type { Database, Writer } from './database.ts'
+import type { TabDatabase, Writer } from './database.ts'
 
 interface Entry {
   readonly size: number
@@ -16,20 +16,20 @@ interface Entry {
  * to the database by `sync`.
  */
 export class TabBlobStore implements DurableBlobStore {
-  readonly #database: Database
+  readonly #database: TabDatabase
   readonly #write: Writer
   readonly #entries = new Map<string, Entry>()
   readonly #unsynced = new Set<string>()
   #syncing = Promise.resolve()
   #bytes = 0
 
-  private constructor(database: Database, write: Writer) {
+  private constructor(database: TabDatabase, write: Writer) {
     this.#database = database
     this.#write = write
   }
 
   /** Deletes the stored content that is not `needed`. */
-  static async open(database: Database, write: Writer, needed: ReadonlySet<string>): Promise<TabBlobStore> {
+  static async open(database: TabDatabase, write: Writer, needed: ReadonlySet<string>): Promise<TabBlobStore> {
     const store = new TabBlobStore(database, write)
     const hashes = await database.getAllKeys('blobs')
     const unneeded = hashes.filter(sha256 => !needed.has(sha256))
@@ -70,7 +70,7 @@ export class TabBlobStore implements DurableBlobStore {
     const [hash, queue] = [createSha256(), new ByteQueue()]
     for await (const part of data instanceof Uint8Array ? [data] : data) {
       options.signal?.throwIfAborted()
-      checkSize(queue.length + part.length, options)
+      checkBlobSize(queue.length + part.length, options)
       hash.update(part)
       queue.append(part)
     }

@@ -16,10 +16,10 @@ interface Schema extends DBSchema {
 const STORES = ['meta', 'state', 'blobs', 'cache'] as const
 
 /** One for each origin, and so for each lab. */
-export type Database = IDBPDatabase<Schema>
+export type TabDatabase = IDBPDatabase<Schema>
 type Change = IDBPTransaction<Schema, typeof STORES, 'readwrite'>
 
-export async function openDatabase(): Promise<Database> {
+export async function openDatabase(): Promise<TabDatabase> {
   try {
     const database = await openDB<Schema>('nightshift', 1, {
       upgrade: created => STORES.forEach(name => created.createObjectStore(name)),
@@ -50,7 +50,7 @@ export type Writer = (apply: (change: Change) => Promise<unknown>) => Promise<vo
  * and since nothing is sent before it is stored, it then cannot act under the shared key either.
  * @param onFailure is called before a write rejects; the worker cannot go on
  */
-export function fencedWriter(database: Database, token: string, onFailure: (error: Error) => void): Writer {
+export function fencedWriter(database: TabDatabase, token: string, onFailure: (error: Error) => void): Writer {
   return async apply => {
     try {
       const change = database.transaction(STORES, 'readwrite', { durability: 'strict' })

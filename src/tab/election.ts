@@ -1,7 +1,7 @@
 // Tabs of one browser share a key, so only one may lend. Web Locks would do, but plain HTTP has none, and a frozen tab
 // keeps its lock. Instead the database names the holder, and a tab replaces a holder that does not answer.
 import { delay } from '#timers'
-import { type Database, storageError } from './database.ts'
+import { type TabDatabase, storageError } from './database.ts'
 
 const CHANNEL = 'nightshift-election'
 /** How long a holder may take to answer: at first, and once it has answered. */
@@ -29,7 +29,7 @@ export interface Term {
  * @param onWait is called whenever another tab turns out to be it
  * @throws when the signal aborts
  */
-export async function elect(database: Database, onWait: () => void, signal: AbortSignal): Promise<Term> {
+export async function elect(database: TabDatabase, onWait: () => void, signal: AbortSignal): Promise<Term> {
   const token = crypto.getRandomValues(new Uint32Array(4)).join('-')
   const channel = new BroadcastChannel(CHANNEL)
   const send = (note: Note): void => channel.postMessage(note)
@@ -70,7 +70,11 @@ export async function elect(database: Database, onWait: () => void, signal: Abor
 }
 
 /** Compare and swap. */
-async function replaceHolder(database: Database, from: string | undefined, to: string | undefined): Promise<boolean> {
+async function replaceHolder(
+  database: TabDatabase,
+  from: string | undefined,
+  to: string | undefined
+): Promise<boolean> {
   const { store, done } = database.transaction('meta', 'readwrite')
   const isCurrent = (await store.get('holder')) === from
   if (isCurrent) await (to === undefined ? store.delete('holder') : store.put(to, 'holder'))

@@ -1,18 +1,18 @@
 import { errorMessage } from '../model/errors.ts'
-import type { Database } from './database.ts'
+import type { TabDatabase } from './database.ts'
 import { fileUrl, TabError, type WorkerSettings } from './messages.ts'
 
 /** Approximate size of all downloads. A compressed response does not tell its length in advance. */
 const EXPECTED_BYTES = 13_600_000
 
 /** The runners' large files. They are kept in the database, because a browser evicts its HTTP cache freely. */
-export class FileCache {
-  readonly #database: Database
+export class DownloadCache {
+  readonly #database: TabDatabase
   readonly #settings: WorkerSettings
   readonly #onProgress: (share: number) => void
   #received = 0
 
-  constructor(database: Database, settings: WorkerSettings, onProgress: (share: number) => void) {
+  constructor(database: TabDatabase, settings: WorkerSettings, onProgress: (share: number) => void) {
     this.#database = database
     this.#settings = settings
     this.#onProgress = onProgress

@@ -1,7 +1,7 @@
 import { errorMessage } from '../model/errors.ts'
 import { readContent } from '../model/task.ts'
 import type { FrameOutput, FrameStart } from '../runtime/runner/messages.ts'
-import { encodeHeader, FrameDecoder, type TaskMessage } from '../runtime/sandbox/runner-frames.ts'
+import { encodeTaskHeader, FrameDecoder, type TaskMessage } from '../runtime/sandbox/runner-frames.ts'
 import type { Runner, RunnerEvents } from '../runtime/sandbox/runner-process.ts'
 import type { ToPage } from './messages.ts'
 
@@ -59,7 +59,7 @@ export class FrameRunner implements Runner {
 
   /** Starts the runner, with its only task if there is one. */
   async send(message?: TaskMessage): Promise<void> {
-    const input: Uint8Array[] = message === undefined ? [] : [encodeHeader(message.header)]
+    const input: Uint8Array[] = message === undefined ? [] : [encodeTaskHeader(message.header)]
     for (const file of message?.contents ?? []) {
       const content = await readContent(file)
       if (!(content instanceof Uint8Array)) throw new Error(`${file.path} is not in memory`)

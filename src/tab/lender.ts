@@ -7,9 +7,9 @@ import {
   type TabStatus,
   TOTALS_KEY
 } from '../model/tab.ts'
-import { type Database, openDatabase } from './database.ts'
+import { type TabDatabase, openDatabase } from './database.ts'
 import { elect } from './election.ts'
-import { failureOf, TabError } from './messages.ts'
+import { tabFailureOf, TabError } from './messages.ts'
 import { PageWorker } from './page-worker.ts'
 
 export function startLending(options: LendingOptions): TabLending {
@@ -40,7 +40,7 @@ class Lending {
     this.#watchPage()
     this.#done = this.#run().then(
       () => this.#report({ state: 'stopped', tasks: [] }),
-      (error: unknown) => this.#report({ state: 'failed', tasks: [], failure: failureOf(error) })
+      (error: unknown) => this.#report({ state: 'failed', tasks: [], failure: tabFailureOf(error) })
     )
   }
 
@@ -68,7 +68,7 @@ class Lending {
     }
   }
 
-  async #serveTerm(database: Database): Promise<void> {
+  async #serveTerm(database: TabDatabase): Promise<void> {
     const { signal } = this.#stopping
     const { onStatus: _, ...settings } = this.#options
     await this.#asleep?.promise

@@ -34,7 +34,7 @@ export class TabError extends Error {
   }
 }
 
-export function failureOf(error: unknown): TabNotice<TabFailureCode> {
+export function tabFailureOf(error: unknown): TabNotice<TabFailureCode> {
   if (error instanceof TabError) return { code: error.code, message: error.message }
   return { code: 'WORKER_CRASHED', message: `The worker failed: ${errorMessage(error)}. Reload the page.` }
 }

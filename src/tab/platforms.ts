@@ -1,7 +1,7 @@
 import { errorMessage } from '../model/errors.ts'
 import type { TabNotice } from '../model/tab.ts'
 import { FRAME } from '../runtime/runner/messages.ts'
-import type { FileCache } from './files.ts'
+import type { DownloadCache } from './files.ts'
 import { FrameExecutor, START_TIMEOUT_MS } from './frame-executor.ts'
 import { FrameRunner, type PostToPage, type RunnerProgram } from './frame-runner.ts'
 import { TabError } from './messages.ts'
@@ -15,7 +15,7 @@ export interface Platforms {
 
 /** Loads the runners and tests them. A browser in which Python fails still runs `wasm` apps. */
 export async function openPlatforms(
-  cache: FileCache,
+  cache: DownloadCache,
   post: PostToPage,
   slots: number,
   signal: AbortSignal

@@ -2,13 +2,13 @@ import { randomBytes } from '#crypto'
 import { DATA_FORMAT, dataFormatOf, FORMAT, migrationBatches } from '../kernel/migrations/formats.ts'
 import type { Store } from '../model/services.ts'
 import { fromHex, hex } from '../util/hex.ts'
-import type { Database, Writer } from './database.ts'
+import type { TabDatabase, Writer } from './database.ts'
 import { TabError } from './messages.ts'
 
 const SEED_BYTES = 32
 
 /** The seed of this browser's identity, which is created on first use. */
-export async function loadSeed(database: Database, write: Writer): Promise<Uint8Array> {
+export async function loadSeed(database: TabDatabase, write: Writer): Promise<Uint8Array> {
   const stored = await database.get('meta', 'key')
   if (stored !== undefined) return fromHex(stored)
   const seed = randomBytes(SEED_BYTES)
@@ -17,7 +17,7 @@ export async function loadSeed(database: Database, write: Writer): Promise<Uint8
 }
 
 /** Opens the worker's records, and migrates those of an earlier data format. */
-export async function openStateStore(database: Database, write: Writer): Promise<Store> {
+export async function openStateStore(database: TabDatabase, write: Writer): Promise<Store> {
   const store = stateStore(database, write)
   const format = await dataFormatOf(store)
   if (format > DATA_FORMAT)
@@ -27,7 +27,7 @@ export async function openStateStore(database: Database, write: Writer): Promise
   return store
 }
 
-function stateStore(database: Database, write: Writer): Store {
+function stateStore(database: TabDatabase, write: Writer): Store {
   return {
     get: async key => await database.get('state', key),
     async *range({ gte, lt, limit, reverse = false }) {

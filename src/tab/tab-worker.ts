@@ -24,7 +24,7 @@ import { TaskRunner } from '../worker/task-runner.ts'
 import { finishWorkerTurn, handleWorkerEvent } from '../worker/worker.ts'
 import { TabBlobStore } from './blob-store.ts'
 import { type LabConnection, openConnection } from './connection.ts'
-import type { Database, Writer } from './database.ts'
+import type { TabDatabase, Writer } from './database.ts'
 import { resourcesFor, TAB_RULES, tabConfig } from './machine.ts'
 import type { WorkerSettings } from './messages.ts'
 import type { Platforms } from './platforms.ts'
@@ -38,7 +38,7 @@ const HANDOVER_POLL_MS = 50
 
 export interface TabWorkerInit {
   readonly settings: WorkerSettings
-  readonly database: Database
+  readonly database: TabDatabase
   readonly write: Writer
   readonly platforms: Platforms
   readonly log: Logger

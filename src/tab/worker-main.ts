@@ -1,10 +1,10 @@
 // Entry point of /tab/worker.js, which runs in a dedicated Worker: its timers are not throttled in a hidden tab.
 import type { Logger } from '../util/logger.ts'
 import { fencedWriter, openDatabase, Superseded } from './database.ts'
-import { FileCache } from './files.ts'
+import { DownloadCache } from './files.ts'
 import type { PostToPage } from './frame-runner.ts'
 import { maxSlots } from './machine.ts'
-import { failureOf, type ToWorker, type WorkerSettings } from './messages.ts'
+import { tabFailureOf, type ToWorker, type WorkerSettings } from './messages.ts'
 import { openPlatforms } from './platforms.ts'
 import { startTabWorker, type TabWorker } from './tab-worker.ts'
 
@@ -20,7 +20,7 @@ let slots = 1
 
 function end(error?: unknown): void {
   const isClean = error === undefined || error instanceof Superseded
-  post({ kind: 'end', ...(isClean ? {} : { failure: failureOf(error) }) })
+  post({ kind: 'end', ...(isClean ? {} : { failure: tabFailureOf(error) }) })
 }
 
 let percent = -1
@@ -35,7 +35,7 @@ async function start(settings: WorkerSettings): Promise<void> {
   slots = settings.slots
   reportProgress(0)
   const database = await openDatabase()
-  const cache = new FileCache(database, settings, reportProgress)
+  const cache = new DownloadCache(database, settings, reportProgress)
   worker = await startTabWorker({
     settings,
     database,

@@ -14,7 +14,7 @@ import { unfairTo } from './verification/coordinator-fairness.ts'
 import { coordinatorPolicy } from './coordinator-policy.ts'
 import { offeredResources, needsOf, whyIneligible } from './eligibility.ts'
 import { whyNoNewWork } from './owner/restrictions.ts'
-import { weightOf } from './owner/weights.ts'
+import { labWeightOf } from './owner/weights.ts'
 import { advertisedLevel, clampToPriceRules, ownPrice, priceRules } from './price-rules.ts'
 import { type AwaitedPrice, type PriceResponse, priceRequestFor, priceScriptFailure } from './pricing.ts'
 import type { CoordinatorView, WorkerState, WorkerTurn } from './state.ts'
@@ -262,7 +262,7 @@ export function shareOf({ state, now, tally }: WorkerTurn, slots: number, coordi
     if (admitted && (count > 0 || key === own || hasAnnounced)) demand.set(key, (demand.get(key) ?? 0) + count)
   }
   if (slots === 0 || demand.size <= 1) return slots
-  const weight = (key: string): number => weightOf(state, key)
+  const weight = (key: string): number => labWeightOf(state, key)
   const weights = [...demand.keys()].reduce((sum, key) => sum + weight(key), 0)
   const due = (key: string): number => Math.ceil((slots * weight(key)) / weights)
   // assume unlimited demand if the share is saturated or nothing has started yet

@@ -28,7 +28,7 @@ import {
   type OwnerCommand,
   type OwnerState
 } from './owner/allowance.ts'
-import { weightOf } from './owner/weights.ts'
+import { labWeightOf } from './owner/weights.ts'
 import { type PriceResponse, type PriceRequest, PriceQueue } from './pricing.ts'
 import { Tally } from './billing/tally.ts'
 import type { ContainerGpuLimits } from '../model/gpu.ts'
@@ -238,7 +238,7 @@ export function initialWorkerState(signer: Signer, config: WorkerConfig, offered
     hostLosses: new BoundedMap(MAX_HOSTS),
     newCoordinatorDebts: new BoundedMap(MAX_HOSTS),
     unusedLeases: new RateLimiter({ ...LIMITS.unusedLeaseRate, burst: leaseBurst }, MAX_HOSTS),
-    queue: new FairQueue(key => weightOf({ owner }, key)),
+    queue: new FairQueue(key => labWeightOf({ owner }, key)),
     anticipated: [],
     delayed: new DelayedMessages(),
     ends: [],

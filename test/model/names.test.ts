@@ -2,12 +2,14 @@ import { readdir, readFile } from 'node:fs/promises'
 import { expect, it } from 'vitest'
 
 const GENERATED = ['protocol/control.ts', 'protocol/blob.ts']
+/** A twin has the exports of the module that it replaces in a browser. */
+const TWIN = /\.browser\.ts$/
 const EXPORT = /^export (?:async |abstract )?(?:function\*?|const|class|interface|type) (\w+)/gm
 
 it('exports each name from one file, so that a name has one meaning', async () => {
   const filesByName = new Map<string, Set<string>>()
   for (const file of await readdir('src', { recursive: true })) {
-    if (!/\.tsx?$/.test(file) || GENERATED.includes(file)) continue
+    if (!/\.tsx?$/.test(file) || GENERATED.includes(file) || TWIN.test(file)) continue
     for (const [, name = ''] of (await readFile(`src/${file}`, 'utf8')).matchAll(EXPORT))
       filesByName.set(name, (filesByName.get(name) ?? new Set<string>()).add(file))
   }

@@ -12,7 +12,7 @@ import { readWallet } from '../../node/wallet-file.ts'
 import { containerNotice } from '../../node/worker-notices.ts'
 import { present, reasonText, roundedAmount } from '../../util/format.ts'
 import { claimMachineRoot, dataDirectory } from '../../util/paths.ts'
-import { weightOf } from '../../worker/owner/weights.ts'
+import { labWeightOf } from '../../worker/owner/weights.ts'
 import type { WorkerStatus } from '../../worker/reports.ts'
 import { addCommand, type Run, withOutput } from '../options.ts'
 import { type CommandOptions, printResult, printRows, say } from '../output.ts'
@@ -154,7 +154,7 @@ async function list({ output }: CommandOptions): Promise<void> {
   const rules = await readOwnerRules(settingsFile({})).catch(() => undefined)
   const rows = coordinators.map(borrower => ({
     ...borrower,
-    weight: weightOf({ owner: { rules } }, borrower.peer),
+    weight: labWeightOf({ owner: { rules } }, borrower.peer),
     containers: borrower.containers === true,
     state: connectionText(borrower.peer, status),
     earned: accounts.find(({ coordinator }) => coordinator === borrower.peer)?.earned ?? '0'
@@ -177,7 +177,7 @@ async function setWeight(named: string, text: string, { output }: CommandOptions
       remedy: 'raise the weights of the others, or stop lending to this one with "nightshift lend remove"'
     })
   const rules = await changeSettings({}, settings => withSetting(settings, ['weights', chosen.peer], Number(text)))
-  const rows = coordinators.map(({ peer, name }) => ({ peer, name, weight: weightOf({ owner: { rules } }, peer) }))
+  const rows = coordinators.map(({ peer, name }) => ({ peer, name, weight: labWeightOf({ owner: { rules } }, peer) }))
   const total = rows.reduce((sum, { weight }) => sum + weight, 0)
   printRows(output, 'coordinators', rows, {
     coordinator: row => coordinatorLabel(row.peer, row.name),

@@ -1,5 +1,5 @@
 import type { BlobRef } from '../../model/services.ts'
-import { findDirectInput, findDirectResult, type FoundFile } from '../io/buckets/job-data.ts'
+import { findDirectInput, findDirectResult, type JobFile } from '../io/buckets/job-data.ts'
 import type { CoordinatorIo } from '../io/coordinator-io.ts'
 import { isContentOf, recordUpload } from '../io/content/user-content.ts'
 
@@ -62,7 +62,7 @@ export class ContentAccess {
    * Finds content of the user's direct jobs that is not stored here.
    * @throws NS_E_BLOB_MISSING if its bucket no longer has it
    */
-  async findDirect(user: string, sha256: string): Promise<FoundFile | undefined> {
+  async findDirect(user: string, sha256: string): Promise<JobFile | undefined> {
     const io = this.#io
     const jobs = [...io.state.jobs.values()]
       .filter(({ record }) => record.direct !== undefined && (record.user === user || io.hasAllContent(user)))

@@ -7,7 +7,7 @@ import type { BlobStore } from '../../model/services.ts'
 import type { Job } from '../job-state.ts'
 import { LOOSE } from '../tables.ts'
 import { inParallel } from '../../util/in-parallel.ts'
-import { isListed, Listing, postListedSource } from './buckets/listing.ts'
+import { isListed, BucketListing, postListedSource } from './buckets/listing.ts'
 import type { StepContent } from './content/job-locks.ts'
 import { markUploadsUsed } from './content/user-content.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
@@ -42,7 +42,7 @@ export async function ingestJob(io: CoordinatorIo, job: Job, signal: AbortSignal
 const DOWNLOAD_CONCURRENCY = 8
 
 async function downloadListed(io: CoordinatorIo, job: Job, content: StepContent, signal: AbortSignal): Promise<void> {
-  const listing = new Listing(io, job.record)
+  const listing = new BucketListing(io, job.record)
   const left = job.chunks.flatMap(({ index, input }) => (awaitsIngest(input) ? index : []))
   await inParallel(left, DOWNLOAD_CONCURRENCY, signal, async (index, stop) => {
     const options = { signal: stop, maxBytes: LIMITS.inputBytes }

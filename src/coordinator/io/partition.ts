@@ -18,7 +18,7 @@ import { taskOf } from '../scheduling/task.ts'
 import type { Job, JobRecord } from '../job-state.ts'
 import { CUTS } from '../tables.ts'
 import { hashListedSource } from './buckets/direct-input.ts'
-import { isListed, Listing } from './buckets/listing.ts'
+import { isListed, BucketListing } from './buckets/listing.ts'
 import { windowOf } from './buckets/window.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { hashedSource, hashJobSource, ingestEarly } from './ingest.ts'
@@ -197,7 +197,7 @@ async function* jobChunks(
   if (window !== undefined || isListed(job.record)) {
     if (window !== undefined && isListed(job.record) && job.record.spec.reuse !== undefined)
       await hashListedSource(io, window, options.signal)
-    yield* new Listing(io, job.record).chunks(job.record.spec.source)
+    yield* new BucketListing(io, job.record).chunks(job.record.spec.source)
     return
   }
   const scanned = await scanJob(io, job, content, options)

@@ -31,7 +31,7 @@ import { currentRevision } from './task.ts'
 import { chunkSeed } from './chunk-seed.ts'
 import { ignoresPosition } from '../../model/chunk-position.ts'
 import { machineTraits, pinnedCpus } from '../verification/machine-traits.ts'
-import { countRun, indexOpenChunk } from '../job-counts.ts'
+import { countExecution, indexOpenChunk } from '../job-counts.ts'
 
 /** A job that could lease chunks in this turn. */
 interface SchedulableJob extends WaitingJob {
@@ -189,7 +189,7 @@ export function lease(
   chunk.attempts = [...chunk.attempts, attempt]
   chunk.state = moveChunk(`${job.record.id}/${chunk.index}`, chunk.state, 'ACTIVE')
   indexOpenChunk(job, chunk)
-  countRun(job, false)
+  countExecution(job, false)
   worker.inFlight.add(attemptKey(id), chunk.input.sha256, slotsOf(worker), turn.now, workMs(job))
   turn.saveChunk(job, chunk)
   turn.send(worker.peer, {

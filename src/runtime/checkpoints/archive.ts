@@ -6,11 +6,11 @@ import { LIMITS } from '../../model/limits.ts'
 import { hasProcfs } from '../processes.ts'
 import {
   encodeRecord,
-  type Entry,
+  type CheckpointEntry,
   type Expected,
   type PackOptions,
   readChecked,
-  type RecordReader,
+  type ArchiveReader,
   unusable
 } from './records.ts'
 
@@ -83,7 +83,7 @@ async function* walkBelow(dir: Buffer, prefix: string, depth: number): AsyncGene
 }
 
 /** Returns undefined for pipes and sockets, which hold no state. */
-async function entryOf({ path, hostPath, stats }: Found): Promise<Entry | undefined> {
+async function entryOf({ path, hostPath, stats }: Found): Promise<CheckpointEntry | undefined> {
   const common = { path, mode: Number(stats.mode) & PERMISSION_BITS, mtimeMs: Number(stats.mtimeMs), size: 0 }
   if (stats.isDirectory()) return { kind: 'directory', ...common }
   if (stats.isFile()) return { kind: 'file', ...common, size: Number(stats.size) }
@@ -122,10 +122,10 @@ export async function unpackCheckpoint(
   await readChecked(data, expected, async reader => await restoreEntries(reader, root))
 }
 
-async function restoreEntries(reader: RecordReader, root: string): Promise<void> {
+async function restoreEntries(reader: ArchiveReader, root: string): Promise<void> {
   const { uid, gid } = await lstat(root)
-  const directories = new Map<string, Entry>()
-  const setMetadata = async (entry: Entry): Promise<void> => {
+  const directories = new Map<string, CheckpointEntry>()
+  const setMetadata = async (entry: CheckpointEntry): Promise<void> => {
     const path = pathBelow(Buffer.from(root), entry.path)
     // containers of a root node run as another user
     if (process.getuid?.() === 0) await lchown(path, uid, gid)
@@ -149,7 +149,7 @@ async function restoreEntries(reader: RecordReader, root: string): Promise<void>
 }
 
 /** Parents must be directories that this restore made, so no path can lead through a symlink or out of the root. */
-function isInKnownDirectory(path: unknown, directories: ReadonlyMap<string, Entry>): boolean {
+function isInKnownDirectory(path: unknown, directories: ReadonlyMap<string, CheckpointEntry>): boolean {
   if (typeof path !== 'string' || /[^\u0001-\u00ff]/.test(path)) return false
   const slash = path.lastIndexOf('/')
   if (['', '.', '..'].includes(path.slice(slash + 1))) return false

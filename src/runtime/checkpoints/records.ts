@@ -7,7 +7,7 @@ import { ByteQueue, collectBytes } from '../../util/byte-queue.ts'
 // record behind its length. Unlike a result it keeps symlinks, empty directories, modes and modification times, by
 // which programs find their latest state. Names are Latin-1 strings of their bytes, since they need not be UTF-8.
 
-export interface Entry {
+export interface CheckpointEntry {
   readonly kind: 'directory' | 'file' | 'symlink'
   readonly path: string
   readonly mode: number
@@ -16,7 +16,7 @@ export interface Entry {
   readonly target?: string
 }
 
-type ArchiveRecord = Entry | { readonly kind: 'header'; readonly identity: string } | { readonly kind: 'end' }
+type ArchiveRecord = CheckpointEntry | { readonly kind: 'header'; readonly identity: string } | { readonly kind: 'end' }
 
 export interface PackOptions {
   /** names the task and its code; only the same identity can unpack the checkpoint */
@@ -41,7 +41,7 @@ export function encodeRecord(record: ArchiveRecord): Buffer {
 
 /** Wraps state that has an encoding of its own, as a checkpoint of one file. */
 export async function* packOpaque(state: Uint8Array, identity: string): AsyncIterable<Uint8Array> {
-  const entry: Entry = { kind: 'file', path: 'state', mode: 0, mtimeMs: 0, size: state.length }
+  const entry: CheckpointEntry = { kind: 'file', path: 'state', mode: 0, mtimeMs: 0, size: state.length }
   yield* [encodeRecord({ kind: 'header', identity }), encodeRecord(entry), state, encodeRecord({ kind: 'end' })]
 }
 
@@ -60,9 +60,9 @@ export async function unpackOpaque(
 export async function readChecked<T>(
   data: AsyncIterable<Uint8Array>,
   { identity, sha256 }: Expected,
-  readEntries: (reader: RecordReader) => Promise<T>
+  readEntries: (reader: ArchiveReader) => Promise<T>
 ): Promise<T> {
-  const reader = new RecordReader(data)
+  const reader = new ArchiveReader(data)
   try {
     const header = await reader.record()
     if (header.kind !== 'header') throw unusable('it has no header')
@@ -80,7 +80,7 @@ export function unusable(why: string): NightshiftError {
 }
 
 /** Splits a stream into records and content, and hashes it. */
-export class RecordReader {
+export class ArchiveReader {
   readonly #pieces: AsyncIterator<Uint8Array>
   readonly #queue = new ByteQueue()
   readonly #hash = createSha256()

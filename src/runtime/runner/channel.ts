@@ -1,5 +1,5 @@
 import { Buffer } from '#buffer'
-import { exit, readInput, writeOutput } from '#runner-host'
+import { exit, readInput, writeToHost } from '#runner-host'
 import {
   type DoneReport,
   FILE_HEADER,
@@ -63,12 +63,12 @@ export class Channel {
   flush(): void {
     const end = this.#batched
     this.#batched = 0
-    writeOutput(this.#batch.subarray(0, end))
+    writeToHost(this.#batch.subarray(0, end))
   }
 
   #put(bytes: Uint8Array): void {
     if (this.#batched + bytes.byteLength > BATCH_BYTES) this.flush()
-    if (bytes.byteLength > BATCH_BYTES) return writeOutput(bytes)
+    if (bytes.byteLength > BATCH_BYTES) return writeToHost(bytes)
     this.#batch.set(bytes, this.#batched)
     this.#batched += bytes.byteLength
   }

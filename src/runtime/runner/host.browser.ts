@@ -43,7 +43,7 @@ export function readInput(target: Uint8Array, offset: number): number {
   return input.takeInto(target, offset, target.byteLength - offset)
 }
 
-export function writeOutput(bytes: Uint8Array): void {
+export function writeToHost(bytes: Uint8Array): void {
   // a view would be cloned with its whole buffer
   if (bytes.byteLength > 0) post({ bytes: new Uint8Array(bytes) })
 }

@@ -24,7 +24,7 @@ export function readInput(target: Uint8Array, offset: number): number {
 }
 
 /** Blocks while the pipe is full, which gives backpressure. */
-export function writeOutput(bytes: Uint8Array): void {
+export function writeToHost(bytes: Uint8Array): void {
   for (let at = 0; at < bytes.byteLength;) {
     const from = at
     at += retry(() => writeSync(1, bytes, from, bytes.byteLength - from))

@@ -159,7 +159,7 @@ export function taskMessage(task: Task, withBundle = true): TaskMessage {
 }
 
 /** A header as JSON behind its length. */
-export function encodeHeader(header: TaskHeader): Buffer {
+export function encodeTaskHeader(header: TaskHeader): Buffer {
   const bytes = Buffer.from(`\0\0\0\0${JSON.stringify(header)}`)
   bytes.writeUInt32LE(bytes.byteLength - 4)
   return bytes

@@ -9,7 +9,7 @@ import { FRAME } from '../runner/messages.ts'
 import { killSandbox, withDescriptors } from './bubblewrap.ts'
 import { type SandboxCommand, sendFilter } from './isolation.ts'
 import { guardMemory, MEMORY_LINES } from './memory-guard.ts'
-import { encodeHeader, FrameDecoder, type TaskMessage } from './runner-frames.ts'
+import { encodeTaskHeader, FrameDecoder, type TaskMessage } from './runner-frames.ts'
 
 const STDERR_TAIL_CHARS = 8 * 1024
 /** Only a compromised runner, flooding the node, writes more. */
@@ -119,7 +119,7 @@ export class RunnerProcess {
    * Must not await anything after the last byte: the app starts then, but its timer only when this resolves.
    */
   send({ header, contents }: TaskMessage): Promise<void> | undefined {
-    const head = encodeHeader(header)
+    const head = encodeTaskHeader(header)
     if (this.#sending === undefined && contents.every(({ content }) => content instanceof Uint8Array)) {
       if (this.#stdin.writableCorked === 0) {
         this.#stdin.cork()

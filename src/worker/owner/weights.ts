@@ -6,7 +6,7 @@ export interface Weighted {
 }
 
 /** @param key a coordinator's peer id, or a `shareKey` */
-export function weightOf({ owner }: Weighted, key: string): number {
+export function labWeightOf({ owner }: Weighted, key: string): number {
   return statedWeight({ owner }, key) ?? 1
 }
 

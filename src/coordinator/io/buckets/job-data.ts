@@ -6,13 +6,13 @@ import { ignoreMissing } from '../../../util/fallible.ts'
 import type { Job } from '../../job-state.ts'
 import type { StepContent } from '../content/job-locks.ts'
 import type { CoordinatorIo } from '../coordinator-io.ts'
-import { Listing } from './listing.ts'
-import { changedObject, isSameVersion, readVerified } from './places.ts'
+import { BucketListing } from './listing.ts'
+import { changedObject, isSameVersion, readUnchanged } from './places.ts'
 import { Staging } from './staging.ts'
 import type { WindowFile } from './window-files.ts'
 import { windowOf } from './window.ts'
 
-export interface FoundFile {
+export interface JobFile {
   readonly size: number
   readonly read: () => AsyncIterable<Uint8Array>
 }
@@ -60,7 +60,7 @@ export async function findDirectResult(
   job: Job,
   sha256: string,
   signal = never()
-): Promise<FoundFile | undefined> {
+): Promise<JobFile | undefined> {
   const size = await directResultSize(io, job, sha256)
   if (size === undefined) return undefined
   const staging = new Staging(io, job.record)
@@ -71,16 +71,16 @@ export async function findDirectResult(
 }
 
 /** Finds an input of a direct job in its bucket. */
-export async function findDirectInput(io: CoordinatorIo, job: Job, sha256: string): Promise<FoundFile | undefined> {
+export async function findDirectInput(io: CoordinatorIo, job: Job, sha256: string): Promise<JobFile | undefined> {
   const { record, chunks } = job
   if (record.direct === undefined) return undefined
   const inputs = chunks.length > 0 ? chunks.map(({ input }) => input) : record.spec.source
   const index = inputs.findIndex(input => input.sha256 === sha256)
-  const listed = index === -1 ? undefined : await new Listing(io, record).find(index)
+  const listed = index === -1 ? undefined : await new BucketListing(io, record).find(index)
   if (listed === undefined) return undefined
   const { bucket, object } = listed
   if (!isSameVersion(object, await bucket.objects.find(object.key, never()))) throw missing(bucket.name, object.key)
-  return { size: object.size, read: () => readVerified(bucket, object, sha256, never()) }
+  return { size: object.size, read: () => readUnchanged(bucket, object, sha256, never()) }
 }
 
 function missing(place: string, key: string): NightshiftError {

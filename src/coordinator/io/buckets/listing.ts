@@ -40,7 +40,7 @@ export interface ListedObject {
 }
 
 /** Where the input files of a job are in their bucket. */
-export class Listing {
+export class BucketListing {
   readonly #io: CoordinatorIo
   readonly #record: JobRecord
   readonly #pages = new Map<number, Promise<ListingPage | undefined>>()

@@ -43,7 +43,7 @@ export const isSameVersion = (a: StoredObject, b: StoredObject | undefined): boo
   a.size === b?.size && a.version?.replaceAll('"', '') === b?.version?.replaceAll('"', '')
 
 /** Reads an object whose hash is known. The last piece is held back until the hash has matched. */
-export async function* readVerified(
+export async function* readUnchanged(
   { objects, name }: OpenedBucket,
   object: StoredObject,
   sha256: string,

@@ -12,7 +12,7 @@ import { deadline, Watchdog } from '../../../util/deadline.ts'
 import type { JobRecord } from '../../job-state.ts'
 import { STAGED, STAGING_AREAS } from '../../tables.ts'
 import type { CoordinatorIo } from '../coordinator-io.ts'
-import { changedObject, isSameVersion, openBucket, type OpenedBucket, readVerified } from './places.ts'
+import { changedObject, isSameVersion, openBucket, type OpenedBucket, readUnchanged } from './places.ts'
 
 /** A worker's result must not expire while the bucket is slow. */
 const CONFIRM_MS = 20_000
@@ -80,7 +80,7 @@ export class Staging {
   }
 
   async *read(object: StoredObject, sha256: string, signal: AbortSignal): AsyncGenerator<Uint8Array> {
-    yield* readVerified(await this.open(), object, sha256, signal)
+    yield* readUnchanged(await this.open(), object, sha256, signal)
   }
 
   /** Stages a result that passes through the coordinator. */

@@ -17,7 +17,7 @@ import { attemptsIn } from '../../attempt.ts'
 import type { Chunk, Job } from '../../job-state.ts'
 import type { CoordinatorIo } from '../coordinator-io.ts'
 import { acquireUserPermit } from '../user-permits.ts'
-import { Listing } from './listing.ts'
+import { BucketListing } from './listing.ts'
 import { changedObject } from './places.ts'
 import { Staging } from './staging.ts'
 import { type WindowFile, WindowFiles } from './window-files.ts'
@@ -48,7 +48,7 @@ export interface ResultSlot {
 /** The data of a direct job that is on the coordinator's disk: a cache of inputs, and results on their way out. */
 export class JobWindow {
   readonly job: Job
-  readonly listing: Listing
+  readonly listing: BucketListing
   readonly staging: Staging
   /** by chunk */
   readonly results = new Map<number, ResultSlot>()
@@ -71,7 +71,7 @@ export class JobWindow {
   constructor(io: CoordinatorIo, job: Job) {
     this.#io = io
     this.job = job
-    this.listing = new Listing(io, job.record)
+    this.listing = new BucketListing(io, job.record)
     this.staging = new Staging(io, job.record)
     this.#files = new WindowFiles(join(windowsDir(io), job.record.id), io.reserve)
     this.recovered = this.#files.recover().then(found => {

@@ -34,7 +34,7 @@ import { scansPool, isLargePool } from '../../scheduling/pool-scans.ts'
 import { isJobPaused } from '../../scheduling/work-left.ts'
 import { hasOwnChecker } from './checker-verdicts.ts'
 import { machineTraits } from '../machine-traits.ts'
-import { countRun, takeFreshChunk } from '../../job-counts.ts'
+import { countExecution, takeFreshChunk } from '../../job-counts.ts'
 
 /** Starts pending reference runs, up to the concurrency limit. */
 export function startReferenceRuns(turn: Turn, job: Job): void {
@@ -186,7 +186,7 @@ export function startReferenceRun(turn: Turn, job: Job, chunk: Chunk): void {
   chunk.attempts = [...chunk.attempts, attempt]
   const id = idOf({ job, chunk, attempt })
   state.referenceRuns.add(attemptKey(id))
-  countRun(job, true)
+  countExecution(job, true)
   requeue(turn, job, chunk)
   turn.effect({ kind: 'run-reference', attempt: id, ...(delayMs > 0 ? { delayMs } : {}) })
 }

@@ -11,7 +11,7 @@ import { WorkHistoryPanel } from './history.tsx'
 import { LabsPanel } from './labs.tsx'
 import { PauseButton } from './pause-button.tsx'
 import { ResourceUsagePanel } from './resource-usage.tsx'
-import { Warnings } from './warnings.tsx'
+import { WorkerWarnings } from './warnings.tsx'
 import './home.css'
 
 const DAYS = 14
@@ -52,7 +52,7 @@ export function WorkerHomePage({ status }: { status: WorkerStatus }) {
       </PageHead>
       <Stack gap="lg">
         <Contribution status={status} />
-        <Warnings status={status} />
+        <WorkerWarnings status={status} />
         <LabsPanel status={status} />
         <HoursByDayPanel />
         <WorkHistoryPanel status={status} />

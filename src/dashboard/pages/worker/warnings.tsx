@@ -6,7 +6,7 @@ import { Notice, sentence } from '../../parts/states.tsx'
 import { labName } from './wording.ts'
 
 /** What the owner should know, in plain words. The node's own text is under "Details". */
-export function Warnings({ status }: { status: WorkerStatus }) {
+export function WorkerWarnings({ status }: { status: WorkerStatus }) {
   const { coordinators, containersRefused, containersUnenforced, gpusRefused, today } = status
   return (
     <>
