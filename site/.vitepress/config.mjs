@@ -10,6 +10,13 @@ const sidebar = Object.entries(SECTIONS).map(([text, groups]) => ({
   })
 }))
 
+/** VitePress styles only fenced code, and the pages indent theirs. */
+function fenceIndentedCode(md) {
+  md.core.ruler.push('fence-indented-code', ({ tokens }) => {
+    for (const token of tokens) if (token.type === 'code_block') token.type = 'fence'
+  })
+}
+
 export default defineConfig({
   title: 'Nightshift',
   description: 'Puts spare machines on the night shift: a peer-to-peer network for batch work.',
@@ -20,7 +27,13 @@ export default defineConfig({
   // build.mjs checks all links, with their anchors, and allows examples such as http://localhost.
   ignoreDeadLinks: true,
   // The pages are written for a Git host: its anchors, and no meaning for braces or angle brackets.
-  markdown: { anchor: { slugify: slug }, attrs: { disable: true }, html: false, linkify: false },
+  markdown: {
+    anchor: { slugify: slug },
+    attrs: { disable: true },
+    html: false,
+    linkify: false,
+    config: fenceIndentedCode
+  },
   themeConfig: {
     logo: { src: '/icon.svg', alt: '' },
     search: { provider: 'local' },
