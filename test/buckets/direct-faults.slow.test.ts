@@ -188,7 +188,11 @@ describe.runIf(canRun('minio'))('faults of a direct job', () => {
       const id = await rig.submit('in', out, 'proxy', '--direct')
       await gone
       await rig.startCoordinator()
-      expect(runsOf(await expectRight(id, out))).toBe(COUNT)
+      const job = await expectRight(id, out)
+      // a lease is stored before it is sent, so a crash can leave some that no worker has seen
+      const { tasks } = await rig.api.call('GET', `/v1/computing/jobs/${id}/tasks`)
+      const unsent = (tasks as { reason?: { code: string } }[]).filter(({ reason }) => reason?.code === 'LEASE_LOST')
+      expect(runsOf(job) - unsent.length).toBe(COUNT)
     }
   )
 })

@@ -42,14 +42,17 @@ describe.runIf(canRun('minio'))('a job from bucket to bucket, on an own worker',
     await rig.api.waitFor(id, job => job.chunks.done >= count, 60_000)
 
   it('runs chunks while the rest downloads, and writes no staging key unless it is direct', async () => {
-    const release = hold('in', COUNT - 1)
-    const id = await rig.submit('in', 'plain', 'proxy')
+    // an input of its own, since a direct job does not stage a result that the coordinator has stored
+    await rig.fill('copy', COUNT)
+    const expected = await rig.expected('copy')
+    const release = hold('copy', COUNT - 1)
+    const id = await rig.submit('copy', 'plain', 'proxy')
     await done(id, COUNT - 1)
     release()
     expect((await completed(id)).direct).toBeUndefined()
     expect(await rig.objects('plain')).toEqual(expected)
     expect(rig.proxy.seen.filter(({ path, isSigned }) => isSigned || path.includes('staging'))).toEqual([])
-    expect(rig.proxy.requests('GET', 'in/', false)).toHaveLength(COUNT)
+    expect(rig.proxy.requests('GET', 'copy/', false)).toHaveLength(COUNT)
     const signedHashes = rig.proxy.requests('PUT', 'plain/', false).map(it => it.headers['x-amz-content-sha256'])
     expect(signedHashes.sort()).toEqual(Object.values(expected).sort())
   })
