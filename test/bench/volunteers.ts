@@ -1,3 +1,4 @@
+import assert from 'node:assert/strict'
 import { mkdir, mkdtemp, readdir, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -9,6 +10,7 @@ import { VolunteerPool } from '../support/volunteers.ts'
 
 const SEEDS = '--partitioner lines --param partitioner.count=1 --input seeds.txt'
 const LAST_RELEASE = RELEASES.at(-1)?.commit ?? ''
+const ROUNDS = 5
 const COMPARATOR = 'dist/engines/programs/compare.js'
 const NUMPY = ['/usr/bin/python3', join(ROOT, 'test/bench/compare.py')]
 
@@ -65,13 +67,16 @@ async function report(title: string, pool: VolunteerPool): Promise<void> {
   )
 }
 
-/** The median of three runs of a whole process. */
-async function measure(command: readonly string[], env: NodeJS.ProcessEnv) {
-  const runs: number[][] = []
-  while (runs.length < 3)
-    runs.push((await exec('time', ['-f', '%e %M', ...command], { env })).stderr.split(' ').map(Number))
-  const [seconds = NaN, kib = NaN] = runs.toSorted(([a = 0], [b = 0]) => a - b)[1] ?? []
-  return { seconds, text: `${seconds} s, ${Math.round(kib / 1024)} MiB` }
+/** Runs whole processes in turns, since the machine's speed drifts, and returns the median run of each. */
+async function measure(commands: readonly (readonly string[])[], env: NodeJS.ProcessEnv) {
+  const runs = commands.map((): number[][] => [])
+  for (let round = 0; round < ROUNDS; round++)
+    for (const [i, command] of commands.entries())
+      runs[i]?.push((await exec('time', ['-f', '%e %M', ...command], { env })).stderr.split(' ').map(Number))
+  return runs.map(all => {
+    const [seconds = NaN, kib = NaN] = all.toSorted(([a = 0], [b = 0]) => a - b)[(ROUNDS - 1) / 2] ?? []
+    return { seconds, text: `${seconds} s, ${Math.round(kib / 1024)} MiB` }
+  })
 }
 
 async function timeComparison(name: string, megabytes: number): Promise<void> {
@@ -83,11 +88,11 @@ async function timeComparison(name: string, megabytes: number): Promise<void> {
     const env = { ...process.env, ...dirs, PYTHONPATH, COMPARE_SETTINGS: '{"rules":{}}' }
     const files = [join(dir, 'a', name), join(dir, 'b', name)]
     await exec('env', [...NUMPY, 'write', ...files, String(megabytes)], { env })
-    const released = await measure([process.execPath, join(await builtRelease(LAST_RELEASE), COMPARATOR)], env)
-    const ours = await measure([process.execPath, join(ROOT, COMPARATOR)], env)
+    const comparators = [await builtRelease(LAST_RELEASE), ROOT].map(root => [process.execPath, join(root, COMPARATOR)])
+    const [released, ours, numpy] = await measure([...comparators, [...NUMPY, 'compare', ...files]], env)
+    assert(released && ours && numpy)
     const answer = await readFile(join(dirs.OUTPUT_DIR, ...(await readdir(dirs.OUTPUT_DIR))), 'utf8')
     if ((JSON.parse(answer) as Comparison).largest.length > 0) throw new Error(`noise was rejected: ${answer}`)
-    const numpy = await measure([...NUMPY, 'compare', ...files], env)
     const ratio = (ours.seconds / numpy.seconds).toFixed(2)
     console.log(
       `${name} of ${megabytes} MB: ${ours.text}; last release ${released.text}; numpy ${numpy.text}; ratio ${ratio} (goal 3)`
