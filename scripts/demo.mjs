@@ -230,14 +230,14 @@ function colour(re, im) {
   return [Math.min(255, shade * 3), Math.min(255, shade * 2), shade > 0 ? 96 + Math.floor((shade * 159) / 255) : 0]
 }
 
-async function checkWorkersAndLedger(liar) {
+async function checkWorkers(liar) {
   heading('Penalties and earnings')
   const { nodes } = await nightshift('node', 'list')
   for (const node of nodes) {
     const who = node.peer === liar ? 'malicious' : 'honest   '
     console.log(
       `  ${node.peer.slice(-8)}  ${who}  earned ${node.earned.padEnd(12)} BYC  ` +
-        (node.banned ? `BANNED after ${node.strikes} wrong results` : `${node.accepted} results accepted`)
+        (node.banned ? `BANNED: ${node.strikes} forgeries` : `${node.accepted} results accepted`)
     )
   }
   const caught = nodes.find(node => node.peer === liar)
@@ -247,7 +247,9 @@ async function checkWorkersAndLedger(liar) {
     nodes.filter(node => node.peer !== liar).every(node => node.strikes === 0 && Number(node.earned) > 0),
     'every honest worker was paid, and none got a strike'
   )
+}
 
+async function checkLedger() {
   heading('The ledger')
   const { accounts, ledger } = await nightshift('wallet', 'balance')
   const total = accounts.reduce((sum, account) => sum + Number(account.balance), 0)
@@ -281,7 +283,8 @@ async function demonstrate() {
   }
   await analyseJob(process.argv[2] ?? (await sampleCsv()))
   await renderJob()
-  await checkWorkersAndLedger(status.workers.find(worker => worker.behaviour === 'liar').peerId)
+  await checkLedger()
+  await checkWorkers(status.workers.find(worker => worker.behaviour === 'liar').peerId)
 }
 
 let interrupted = false
