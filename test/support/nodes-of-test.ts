@@ -1,7 +1,7 @@
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterEach, beforeEach } from 'vitest'
+import { beforeEach } from 'vitest'
 import { type StartedNode, startNode } from './nodes.ts'
 
 interface NodesOfTest {
@@ -19,13 +19,14 @@ interface NodesOfTest {
 export function nodesOfEachTest(): NodesOfTest {
   let dir = ''
   let nodes: StartedNode[] = []
-  beforeEach(async () => {
+  beforeEach(async ({ onTestFinished }) => {
     dir = await mkdtemp(join(tmpdir(), 'nightshift-e2e-'))
     nodes = []
-  })
-  afterEach(async () => {
-    await Promise.all(nodes.map(async node => await node.stop('SIGKILL')))
-    await rm(dir, { recursive: true, force: true })
+    // Unlike afterEach, this runs after the test's own clean-up, which may stop other processes that write there.
+    onTestFinished(async () => {
+      await Promise.all(nodes.map(async node => await node.stop('SIGKILL')))
+      await rm(dir, { recursive: true, force: true })
+    })
   })
   return {
     get dir() {
