@@ -93,3 +93,11 @@ export function looser(a: Closeness, b: Closeness): Closeness {
   const keys = (['relative', 'absolute'] as const).filter(key => (a[key] ?? b[key]) !== undefined)
   return Object.fromEntries(keys.map(key => [key, Math.max(a[key] ?? 0, b[key] ?? 0)]))
 }
+
+/** The word must end the name, or be a directory: `log_returns.csv` and `log2fc.tsv` are results. */
+const LOG_NAME = /(^|[/_.-])(logs?|stderr|timings?)(\.[a-z0-9]+)?$|(^|\/)logs?\//i
+
+/** Whether a rule may be proposed that ignores this file. Ignoring any other would leave a result unverified. */
+export function isNamedLikeLog(file: string): boolean {
+  return LOG_NAME.test(file)
+}

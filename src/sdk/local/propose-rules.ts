@@ -2,7 +2,14 @@ import { ruleFinder } from '../../data/compare/rules.ts'
 import { compareRulesOf } from '../../model/job-comparison.ts'
 import { type Manifest, usesBuiltinComparator } from '../../model/block.ts'
 import { type CompareRules, DEFAULT_TOLERANCE, type Difference } from '../../model/comparison.ts'
-import { globOf, proposedRule, ruleForNoise, widened, withProposedRules } from '../../model/proposed-rules.ts'
+import {
+  globOf,
+  isNamedLikeLog,
+  proposedRule,
+  ruleForNoise,
+  widened,
+  withProposedRules
+} from '../../model/proposed-rules.ts'
 import type { KeptRun, RunComparer } from './compare-runs.ts'
 
 /** Manifest fields under which an app's runs count as equal. */
@@ -38,15 +45,13 @@ async function differencesUnder(
   return differences
 }
 
-/** Leaving out any other file would leave a result unverified. */
-const LOG_NAME = /(^|[^a-z])(logs?|stderr|timings?)([^a-z]|$)/i
 /** A command comes first, and only its output shows the noise. The last round confirms the rules. */
 const MAX_ROUNDS = 4
 
 /** The manifest's rules, with those that accept the runs. Undefined if some difference needs too much. */
 export async function acceptingRules(runs: RunsToCompare): Promise<CompareRules | undefined> {
   const propose: typeof proposedRule = difference =>
-    LOG_NAME.test(difference.file) && runs.baseline.files.length > 1
+    isNamedLikeLog(difference.file) && runs.baseline.files.length > 1
       ? { glob: globByName(difference.file), rule: { ignore: true } }
       : proposedRule(difference)
   let rules = compareRulesOf(runs.manifest)

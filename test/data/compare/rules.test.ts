@@ -2,7 +2,7 @@ import { gzipSync } from 'node:zlib'
 import { describe, expect, it } from 'vitest'
 import { ruleFinder } from '../../../src/data/compare/rules.ts'
 import type { CompareRule } from '../../../src/model/comparison.ts'
-import { globOf, proposedRule, withProposedRules } from '../../../src/model/proposed-rules.ts'
+import { isNamedLikeLog, globOf, proposedRule, withProposedRules } from '../../../src/model/proposed-rules.ts'
 import { compare } from './compare.ts'
 
 const lines = (count: number, line: (i: number) => string | number): string =>
@@ -155,4 +155,10 @@ describe('a proposed rule', () => {
     ['0/.nightshift/out', 'out'],
     ['frame.0012', 'frame.*']
   ])('matches the likes of %s', (file, glob) => expect(globOf(file)).toBe(glob))
+})
+
+it('proposes to ignore logs, but no result with "log" in its name', () => {
+  const logs = ['run.log', 'run.log.1', 'log.txt', 'logs/a.txt', 'out/run_log.txt', 'timings.json', '/dev/stderr']
+  const results = ['log_returns.csv', 'log2fc.tsv', 'catalog.txt', 'log-likelihood.txt', 'timing_model.par']
+  expect([...logs, ...results].filter(isNamedLikeLog)).toEqual(logs)
 })

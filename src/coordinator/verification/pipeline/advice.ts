@@ -10,7 +10,7 @@ import {
 } from '../../../model/comparison.ts'
 import { describeDifference } from '../../../model/difference-text.ts'
 import { determinismOf } from '../../../model/job-comparison.ts'
-import { globOf, proposedRule, widened } from '../../../model/proposed-rules.ts'
+import { globOf, isNamedLikeLog, proposedRule, widened } from '../../../model/proposed-rules.ts'
 import { jobEnded } from '../../../model/states.ts'
 import { quoted } from '../../../util/shell-line.ts'
 import type { DifferenceKind, JobRecord, Sighting } from '../../job-state.ts'
@@ -73,7 +73,7 @@ function partsOf(difference: Difference, { files }: ComparedPair): readonly Part
 }
 
 function isLog(file: string): boolean {
-  return file === STDOUT || file === STDERR || file.endsWith('.log')
+  return file === STDOUT || isNamedLikeLog(file)
 }
 
 function globOfFile(file: string): string {
