@@ -1,6 +1,8 @@
 """Profiles the rows of one chunk, a CSV file with its header."""
 import collections
 import csv
+import functools
+import itertools
 import json
 import math
 import os
@@ -14,6 +16,7 @@ result = os.path.join(os.environ['TASK_RESULTS_DIR'], 'profile.json')
 NUMBER = re.compile(r'[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?')
 
 
+@functools.lru_cache(maxsize=10_000)
 def number(text):
     if not NUMBER.fullmatch(text):
         return None
@@ -21,22 +24,24 @@ def number(text):
     return value if math.isfinite(value) else None
 
 
+def add(column: dict, values: list[str]) -> None:
+    column['empty'] += values.count('')
+    for value, parsed in zip(values, map(number, values)):
+        if parsed is not None:
+            column['numbers'].append(parsed)
+        elif value != '':
+            column['texts'][value] += 1
+
+
 with open(source, newline='', encoding='utf-8', errors='replace') as file:
     rows = csv.reader(file)
     header = next(rows, [])
     columns = [{'numbers': [], 'texts': collections.Counter(), 'empty': 0} for _ in header]
     count = 0
-    for row in rows:
-        count += 1
-        for column, value in zip(columns, row):
-            if value == '':
-                column['empty'] += 1
-                continue
-            parsed = number(value)
-            if parsed is None:
-                column['texts'][value] += 1
-            else:
-                column['numbers'].append(parsed)
+    while batch := list(itertools.islice(rows, 1000)):
+        count += len(batch)
+        for index, column in enumerate(columns):
+            add(column, [row[index] for row in batch if index < len(row)])
 
 profile = {
     'rows': count,

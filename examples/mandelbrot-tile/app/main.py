@@ -12,7 +12,20 @@ iterations = params.get('iterations', 80)
 LEFT, TOP, WIDTH = -2.2, -1.5, 3.0
 
 
+def is_in_main_body(re: float, im: float) -> bool:
+    """The large cardioid and the disc beside it never escape, and would take most of the time."""
+    q = (re - 0.25) * (re - 0.25) + im * im
+    return q * (q + re - 0.25) < im * im / 4 or (re + 1) * (re + 1) + im * im < 1 / 16
+
+
+def colour(step: int) -> bytes:
+    shade = 0 if step == iterations else 255 * step // iterations
+    return bytes((min(255, shade * 3), min(255, shade * 2), 96 + shade * 159 // 255 if shade else 0))
+
+
 def escape(re, im):
+    if is_in_main_body(re, im):
+        return iterations
     z_re = z_im = 0.0
     for step in range(iterations):
         re2, im2 = z_re * z_re, z_im * z_im
@@ -22,14 +35,13 @@ def escape(re, im):
     return iterations
 
 
+palette = [colour(step) for step in range(iterations + 1)]
 pixels = bytearray()
 scale = WIDTH / (size * tiles)
 for row in range(size):
     im = TOP + (tile['y'] * size + row) * scale
     for column in range(size):
-        step = escape(LEFT + (tile['x'] * size + column) * scale, im)
-        shade = 0 if step == iterations else 255 * step // iterations
-        pixels += bytes((min(255, shade * 3), min(255, shade * 2), 96 + shade * 159 // 255 if shade else 0))
+        pixels += palette[escape(LEFT + (tile['x'] * size + column) * scale, im)]
 
 with open(os.path.join(os.environ['TASK_RESULTS_DIR'], f"tile_{tile['y']}_{tile['x']}.rgb"), 'wb') as file:
     file.write(pixels)
