@@ -8,6 +8,7 @@ import type { AssemblyChange, JobSettings, Submission } from '../model/job.ts'
 import { LIMITS } from '../model/limits.ts'
 import type { Clock, Random, Store } from '../model/services.ts'
 import { newJobId } from '../model/task.ts'
+import { DEFAULT_ENGINE, fieldsOfTemplate, withApiDefaults } from '../data/blocks/request-defaults.ts'
 import { notWritable } from '../data/sources/http.ts'
 import { compacted, memoryOf } from '../util/json-memory.ts'
 import type { JobPlan } from '../coordinator/reports/plan.ts'
@@ -22,7 +23,6 @@ import {
   type OrderChange,
   type OrderedJob,
   type Params,
-  templateOrderFields,
   submissionOf,
   requireSource
 } from './stored-order.ts'
@@ -147,22 +147,15 @@ export class Orders {
     const wanted = withReusedJob(jobs, this.#list, user, given)
     const { templateId = '' } = wanted
     const template = templateId === '' ? undefined : await templates.get(user.id, templateId)
-    const order: Order = {
+    const blank = {
+      name: wanted.app ?? '',
       description: '',
-      partitioner: 'passthrough',
-      assembler: 'passthrough',
       app: '',
-      ...(template === undefined ? {} : templateOrderFields(template)),
-      ...(wanted.inputFrom === undefined ? {} : { dataSource: undefined }),
-      ...wanted,
-      templateId,
-      id,
-      user: user.id,
-      createdAt: clock.now(),
-      name: wanted.name ?? template?.id ?? wanted.app ?? '',
-      params: mergeOrderParams(template?.params, wanted.params),
-      config: { ...template?.config, ...wanted.config }
+      partitioner: DEFAULT_ENGINE,
+      assembler: DEFAULT_ENGINE
     }
+    const request = withApiDefaults(wanted, fieldsOfTemplate(template))
+    const order: Order = { ...blank, ...request, templateId, id, user: user.id, createdAt: clock.now() }
     requireSource(order)
     if (order.app !== '') return order
     throw new NightshiftError('NS_E_CONFIG', 'the job names neither a template nor an app', {

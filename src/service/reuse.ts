@@ -1,12 +1,12 @@
 import type { JobAccess } from '../coordinator/access/jobs.ts'
+import { withDefaults } from '../data/blocks/request-defaults.ts'
 import { isRemote } from '../model/address.ts'
-import type { BlockKind } from '../model/block.ts'
 import { NightshiftError } from '../model/errors.ts'
 import type { EngineChoice, JobSpec } from '../model/job.ts'
 import { jobFinal } from '../model/states.ts'
 import type { JobList } from './job-list.ts'
 import type { User } from './records.ts'
-import type { OrderChange, Params } from './stored-order.ts'
+import type { OrderChange } from './stored-order.ts'
 import { specWithSettings } from '../coordinator/job-settings.ts'
 import { pick } from '../util/pick.ts'
 
@@ -34,31 +34,26 @@ export function withReusedJob(jobs: JobAccess, list: JobList, user: User, wanted
   if (wanted.reuse === undefined || (wanted.app ?? wanted.templateId) !== undefined) return wanted
   const id = reusedJobId(list, user, wanted.reuse)
   const { spec } = jobs.submitted(id)
-  const blocks = {
-    app: nameOf({ block: spec.app }),
-    partitioner: nameOf(spec.partitioner),
-    assembler: nameOf(spec.assembler)
-  }
   const hasInput = (wanted.files?.[0] ?? wanted.dataSource ?? wanted.inputFrom) !== undefined
-  const paramsOf = (kind: BlockKind): Params => {
-    const inherited = (wanted[kind] ?? blocks[kind]) === blocks[kind] ? { ...spec.params[kind] } : {}
-    // this parameter describes the earlier input
-    if (hasInput && kind === 'partitioner' && blocks[kind] === 'code') delete inherited['tree']
-    return { ...inherited, ...wanted.params?.[kind] }
-  }
-  const { direct, ...rest } = specWithSettings(spec, wanted.config ?? {}).config
-  const config = { ...rest, ...(direct !== undefined && wanted.dataDestination !== undefined && { direct }) }
-  const added = pick(config, ['compare', 'distrust'])
-  // a number of replicas would override the confidence that is asked for now
-  const { replicas: _, ...adaptive } = config
-  return {
+  const partitioner = nameOf(spec.partitioner)
+  const partitionerParams = { ...spec.params.partitioner }
+  // this parameter describes the earlier input
+  if (hasInput && partitioner === 'code') delete partitionerParams['tree']
+  const { direct, ...settings } = specWithSettings(spec, wanted.config ?? {}).config
+  const request = withDefaults(wanted, {
     name: spec.name,
     description: spec.description,
-    ...blocks,
-    ...wanted,
+    app: nameOf({ block: spec.app }),
+    partitioner,
+    assembler: nameOf(spec.assembler),
+    params: { ...spec.params, partitioner: partitionerParams },
+    config: { ...settings, ...(direct !== undefined && wanted.dataDestination !== undefined && { direct }) }
+  })
+  return {
+    ...request,
     ...(hasInput ? {} : inputOf(jobs, id, spec)),
-    params: { partitioner: paramsOf('partitioner'), app: paramsOf('app'), assembler: paramsOf('assembler') },
-    config: { ...(wanted.config?.['confidence'] === undefined ? config : adaptive), ...wanted.config, ...added }
+    // these add to the earlier job's rules
+    config: { ...request.config, ...pick(settings, ['compare', 'distrust']) }
   }
 }
 

@@ -1,7 +1,7 @@
 import { schemaCheck } from '../data/blocks/json-file.ts'
 import type { JobAccess } from '../coordinator/access/jobs.ts'
 import { isRemote, kindOf } from '../model/address.ts'
-import type { Block, DataLocation, Template } from '../model/block.ts'
+import type { Block, DataLocation } from '../model/block.ts'
 import { NightshiftError } from '../model/errors.ts'
 import type { FileRef } from '../model/files.ts'
 import { type EngineChoice, type JobView, type Submission, SubmissionSchema } from '../model/job.ts'
@@ -59,19 +59,6 @@ export function requireSource({ dataSource }: Pick<OrderChange, 'dataSource'>): 
     throw new NightshiftError('NS_E_CONFIG', 'the temporary bucket takes results, and has no input for a job', {
       remedy: 'name it as dataDestination; for a file of yours use the dataSource "file", which takes an upload'
     })
-}
-
-/** Picks the fields a template may set. Templates can carry arbitrary keys, which must not reach the order. */
-export function templateOrderFields(template: Template): OrderChange {
-  const { description, app, partitioner, assembler, dataSource, dataDestination } = template
-  return {
-    description,
-    app,
-    partitioner,
-    assembler,
-    ...(dataSource === undefined ? {} : { dataSource }),
-    ...(dataDestination === undefined ? {} : { dataDestination })
-  }
 }
 
 /** Replaces parameters per block. */

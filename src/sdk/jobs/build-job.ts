@@ -10,7 +10,7 @@ import { describeCodeInput } from './code-input.ts'
 import { sendableBlock, type SendOptions, uploadInput } from './sending.ts'
 import type { JobView } from '../../model/job.ts'
 
-export const BLOCK_KINDS = ['app', 'partitioner', 'assembler'] as const
+const BLOCK_KINDS = ['app', 'partitioner', 'assembler'] as const
 
 /** A job whose blocks and input may still be on this machine. */
 export type LocalJob = Omit<JobRequest, BlockKind> & { readonly [Kind in BlockKind]?: string | BlockDirectory } & {

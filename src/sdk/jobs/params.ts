@@ -1,6 +1,6 @@
 import { NightshiftError } from '../../model/errors.ts'
 import { compacted } from '../../util/json-memory.ts'
-import type { BlockParams } from './template-defaults.ts'
+import type { BlockParams } from '../../data/blocks/request-defaults.ts'
 
 /** Splits `name=value`. */
 export function pairOf(text: string): readonly [name: string, value: string] {

@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs'
-import { basename, join, resolve } from 'node:path'
+import { basename, dirname, join, resolve } from 'node:path'
 import { findCoordinator } from '../client/connect.ts'
 import type { Nightshift } from '../client/nightshift.ts'
 import type { JobRequest } from '../client/jobs-api.ts'
@@ -7,13 +7,20 @@ import type { BlockDirectory } from '../../data/blocks/block-directory.ts'
 import type { JsonObject } from '../../data/blocks/json-file.ts'
 import { normaliseTemplate, readTemplate } from '../../data/blocks/template.ts'
 import { readBlockWithPackages } from '../../data/blocks/python-packages.ts'
+import {
+  type BlockParams,
+  DEFAULT_ENGINE,
+  defaultsFor,
+  type RequestDefaults,
+  type RequestFields,
+  withoutAlternatives
+} from '../../data/blocks/request-defaults.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
 import type { BlockKind, DataLocation, Template } from '../../model/block.ts'
 import { MONEY_SETTINGS } from '../../model/bytechip.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { addressOf, isRemote, locationOf } from '../../model/address.ts'
 import { buildJob } from './build-job.ts'
-import { defaultParams, jobConfig, type BlockParams, templateEngine } from './template-defaults.ts'
 import { approveSharing, blockToSend } from '../approval/sharing.ts'
 import type { JobOptions } from './options.ts'
 import { mergeParams } from './params.ts'
@@ -60,16 +67,16 @@ export async function prepareJob(frontend: Frontend, options: JobOptions): Promi
   const file = options.template ?? (typeof app === 'string' ? undefined : join(app.dir, 'template.json'))
   if (named === undefined && file !== undefined)
     await requireApproval(frontend, file, templateCapabilities(file, { ...template, app: undefined }))
-  const typed = mergeParams({ partitioner: {}, app: {}, assembler: {} }, options.param ?? [])
-  const defaults = defaultParams(template, options, typed)
+  const defaults = templateDefaults(template, options)
+  const engine = async (kind: 'partitioner' | 'assembler'): Promise<string | BlockDirectory> =>
+    await blockOf(options[kind], besideTemplate(defaults[kind] ?? DEFAULT_ENGINE, file), kind)
   return {
     template,
-    fromTemplate:
-      template === undefined || file === undefined ? undefined : templateLine(template, defaults, options, file),
+    fromTemplate: template === undefined || file === undefined ? undefined : templateLine(defaults, options, file),
     app,
-    partitioner: await blockOf(options.partitioner, templateEngine(template?.partitioner, file), 'partitioner'),
-    assembler: await blockOf(options.assembler, templateEngine(template?.assembler, file), 'assembler'),
-    params: mergeParams(defaults, options.param ?? []),
+    partitioner: await engine('partitioner'),
+    assembler: await engine('assembler'),
+    params: mergeParams(defaults.params, options.param ?? []),
     options
   }
 }
@@ -89,7 +96,7 @@ async function repeatedJob(frontend: Frontend, name: string, options: JobOptions
     app: '',
     partitioner: await engine('partitioner'),
     assembler: await engine('assembler'),
-    params: mergeParams({ partitioner: {}, app: {}, assembler: {} }, options.param ?? []),
+    params: typedParams(options),
     options: { ...options, reuse: id, input, hidden }
   }
 }
@@ -143,39 +150,58 @@ export async function blockOrTag(frontend: Frontend, name: string, kind: BlockKi
 /** Job settings that a template may set. A template inside an app directory has no spending settings. */
 const SETTINGS = ['taskTimeout', 'jobTimeout', 'retries', 'trust', ...MONEY_SETTINGS] as const
 
-/** The template's settings that no option overrides. */
-function settingsOf(template: Template | undefined, options: JobOptions): Record<string, unknown> {
-  const left = SETTINGS.filter(name => options[name] === undefined)
-  return pick(jobConfig(template, pick(options, SETTINGS)), left)
+function typedParams({ param = [] }: JobOptions): BlockParams {
+  return mergeParams({ partitioner: {}, app: {}, assembler: {} }, param)
+}
+
+/** What the options leave of a template. Fewer of its fields apply here than to a job that is created through the API. */
+function templateDefaults(template: Template | undefined, options: JobOptions): RequestDefaults {
+  const typed: RequestFields = {
+    ...pick(options, ['name', 'partitioner', 'assembler']),
+    params: typedParams(options),
+    config: pick(options, SETTINGS)
+  }
+  const applicable: RequestFields = {
+    ...pick(template ?? {}, ['partitioner', 'assembler', 'params']),
+    name: options.template === undefined ? undefined : template?.id,
+    config: pick(template?.config ?? {}, [...SETTINGS, 'isTestJob', 'isolation']),
+    dataSource: options.input === undefined ? remote(template?.dataSource) : undefined,
+    dataDestination: options.out === undefined ? remote(template?.dataDestination) : undefined
+  }
+  return defaultsFor(typed, withoutAlternatives(typed, applicable))
+}
+
+/** An engine that a template names with "./" is a directory beside the template. */
+function besideTemplate(engine: string, templateFile: string | undefined): string {
+  return engine.startsWith('./') && templateFile !== undefined ? join(dirname(templateFile), engine) : engine
 }
 
 /** "cut by lines, 1000 a chunk: from hello/template.json" */
-function templateLine(template: Template, params: BlockParams, options: JobOptions, file: string): string | undefined {
+function templateLine(defaults: RequestDefaults, options: JobOptions, file: string): string | undefined {
   const isTyped = (owner: keyof BlockParams, name: string): boolean =>
     options.param?.some(text => text.startsWith(`${owner}.${name}=`) || text.startsWith(`${owner}.${name}.`)) === true
   const settings = (owner: keyof BlockParams): string[] =>
-    Object.entries(params[owner])
+    Object.entries(defaults.params[owner])
       .filter(([name]) => !isTyped(owner, name))
       .map(([name, value]) => {
         const text = typeof value === 'string' ? value : JSON.stringify(value)
         return owner === 'partitioner' && (name === 'count' || name === 'size') ? `${text} a chunk` : `${name} ${text}`
       })
-  const isUsed = (kind: 'partitioner' | 'assembler'): boolean =>
-    options[kind] === undefined && template[kind] !== 'passthrough'
+  const isUsed = (kind: 'partitioner' | 'assembler'): boolean => (defaults[kind] ?? DEFAULT_ENGINE) !== DEFAULT_ENGINE
   const locations = [
-    ['input of', options.input === undefined ? remote(template.dataSource) : undefined],
-    ['result to', options.out === undefined ? remote(template.dataDestination) : undefined]
+    ['input of', defaults.dataSource],
+    ['result to', defaults.dataDestination]
   ] as const
   const parts = [
     ...locations.flatMap(([what, place]) =>
       place === undefined ? [] : [`${what} ${addressOf(place) ?? place.dataSourceDescriptor}`]
     ),
-    ...(isUsed('partitioner') ? [`cut by ${template.partitioner}`] : []),
+    ...(isUsed('partitioner') ? [`cut by ${defaults.partitioner}`] : []),
     ...settings('partitioner'),
-    ...(isUsed('assembler') ? [`joined by ${template.assembler}`] : []),
+    ...(isUsed('assembler') ? [`joined by ${defaults.assembler}`] : []),
     ...settings('assembler'),
     ...settings('app').map(text => `app: ${text}`),
-    ...Object.entries(settingsOf(template, options)).map(([name, value]) => `${name} ${String(value)}`)
+    ...Object.entries(pick(defaults.config, SETTINGS)).map(([name, value]) => `${name} ${String(value)}`)
   ]
   return parts.length === 0 ? undefined : `${parts.join(', ')}: from ${file}`
 }
@@ -189,14 +215,15 @@ export async function uploadJob(
 ): Promise<JobRequest> {
   const { options, template } = job
   const { input, out, secret, outSecret = secret } = options
-  const dataSource = input === undefined ? remote(template?.dataSource) : locationOf(input, secret)
-  const dataDestination = out === undefined ? remote(template?.dataDestination) : locationOf(out, outSecret)
+  const defaults = templateDefaults(template, options)
+  const dataSource = input === undefined ? defaults.dataSource : locationOf(input, secret)
+  const dataDestination = out === undefined ? defaults.dataDestination : locationOf(out, outSecret)
   if (secret !== undefined && dataSource === undefined && dataDestination === undefined)
     throw new NightshiftError('NS_E_USAGE', '--secret is for addresses, and neither --input nor --out is one', {
       remedy: 'leave it out, or name an address such as s3://BUCKET/PATH'
     })
   const local = {
-    name: options.name ?? (options.template === undefined ? undefined : template?.id) ?? nameOf(job),
+    name: options.name ?? defaults.name ?? nameOf(job),
     app: job.app,
     partitioner: job.partitioner,
     assembler: job.assembler,
@@ -208,8 +235,7 @@ export async function uploadJob(
     dataSource,
     dataDestination,
     config: {
-      ...pick(template?.config ?? {}, ['isTestJob', 'isolation']),
-      ...settingsOf(template, options),
+      ...defaults.config,
       ...(options.memory === undefined ? {} : { memoryMiB: options.memory }),
       ...pick(options, [
         ...SETTINGS,

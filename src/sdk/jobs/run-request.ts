@@ -1,17 +1,17 @@
-import { basename, join, resolve } from 'node:path'
+import { basename, resolve } from 'node:path'
 import type { ApiClient } from '../client/api-client.ts'
 import { requireIsolation } from '../client/isolation.ts'
 import type { JobRequest } from '../client/jobs-api.ts'
 import { type BlockDirectory, readBlock } from '../../data/blocks/block-directory.ts'
 import { readBlockWithPackages } from '../../data/blocks/python-packages.ts'
+import { fieldsOfTemplate, withDefaults, withoutAlternatives } from '../../data/blocks/request-defaults.ts'
 import { realLocation, RootedDir } from '../../fs/rooted-dir.ts'
 import { locationOf } from '../../model/address.ts'
 import type { BlockKind } from '../../model/block.ts'
 import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
 import { UNATTENDED } from '../frontend.ts'
-import { BLOCK_KINDS, buildJob } from './build-job.ts'
+import { buildJob } from './build-job.ts'
 import { sendableBlock } from './sending.ts'
-import { defaultParams, jobConfig, templateEngine } from './template-defaults.ts'
 import { approveBuild } from '../approval/approve.ts'
 
 /** The argument of `run`: a job whose app and data may be local. */
@@ -43,27 +43,22 @@ export async function requestOf(
   const blockDir = typeof app === 'object' ? app : undefined
   // A downloaded app's template must not weaken the privacy settings of a stored template.
   const template = (request.templateId ?? '') === '' ? blockDir?.template : undefined
+  const filled = withDefaults(request, withoutAlternatives(request, fieldsOfTemplate(template)))
   const engine = async (kind: 'partitioner' | 'assembler'): Promise<string | BlockDirectory | undefined> => {
-    const name = template?.[kind]
-    if (request[kind] !== undefined || blockDir === undefined) return await blockNamed(request[kind], kind)
+    const name = filled[kind]
+    if (request[kind] !== undefined || blockDir === undefined) return await blockNamed(name, kind)
     if (name?.startsWith('./') !== true) return name
-    const dir = resolve(templateEngine(name, join(blockDir.dir, 'template.json')))
+    const dir = resolve(blockDir.dir, name)
     return new RootedDir(blockDir.dir).contains(realLocation(dir)) ? await readDirectory(dir, kind) : name
   }
-  const params = { ...request.params }
-  const defaults = defaultParams(template, request, params)
-  if (template !== undefined) for (const kind of BLOCK_KINDS) params[kind] = { ...defaults[kind], ...params[kind] }
   const job = {
-    description: template?.description,
-    dataSource: request.inputFrom === undefined ? template?.dataSource : undefined,
-    dataDestination: template?.dataDestination,
-    ...request,
-    name: request.name ?? template?.id ?? (request.app === undefined ? undefined : basename(request.app)),
+    ...filled,
+    name: filled.name ?? (request.app === undefined ? undefined : basename(request.app)),
     app,
     partitioner: await engine('partitioner'),
     assembler: await engine('assembler'),
-    params,
-    config: jobConfig(template, request.config),
+    // empty parameters would replace those of a stored template
+    params: template === undefined ? request.params : filled.params,
     ...(dataSource === undefined ? { input } : { dataSource }),
     ...(dataDestination === undefined ? {} : { dataDestination })
   }
