@@ -1,4 +1,4 @@
-import { hash as digest } from 'node:crypto'
+import { createHash, hash as digest } from 'node:crypto'
 import { open, readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
@@ -278,15 +278,41 @@ function corruptMirror(path: string, why: string): NightshiftError {
 
 const PREFIX = '{"hash":"'
 const HASH_END = PREFIX.length + 64
+/** A line can have tens of megabytes, which are hashed and written in pieces so that they are not copied. */
+export const PIECE_CHARS = 64 * 1024
+
+export interface ChainedLine {
+  readonly hash: string
+  readonly pieces: readonly string[]
+}
 
 /**
  * Encodes one line of a hash-chained NDJSON file. Its first field is SHA-256(previous hash + rest of the line), so
  * changed, removed, inserted or reordered lines are detected without parsing.
  */
-export function chainedLine(previous: string, body: object): { readonly hash: string; readonly text: string } {
-  const rest = `,${JSON.stringify(body).slice(1)}`
-  const hash = hashOf(previous, rest)
-  return { hash, text: `${PREFIX}${hash}"${rest}\n` }
+export function chainedLine(previous: string, body: object): ChainedLine {
+  const fields = JSON.stringify(body).slice(1)
+  if (fields.length <= PIECE_CHARS) {
+    const hash = hashOf(previous, `,${fields}`)
+    return { hash, pieces: [`${PREFIX}${hash}",${fields}\n`] }
+  }
+  const pieces = piecesOf(fields)
+  const hasher = createHash('sha256').update(`${previous},`)
+  for (const piece of pieces) hasher.update(piece)
+  const hash = hasher.digest('hex')
+  return { hash, pieces: [`${PREFIX}${hash}",`, ...pieces, '\n'] }
+}
+
+/** Never cuts a surrogate pair, whose halves have no UTF-8 encoding. */
+function piecesOf(text: string): readonly string[] {
+  const pieces: string[] = []
+  for (let start = 0; start < text.length;) {
+    const last = start + PIECE_CHARS - 1
+    const end = last + ((text.codePointAt(last) ?? 0) > 0xffff ? 2 : 1)
+    pieces.push(text.slice(start, end))
+    start = end
+  }
+  return pieces
 }
 
 /** The line's hash if it chains from `previous`, otherwise undefined. */

@@ -12,6 +12,7 @@ import {
   listMirrorFiles,
   firstLine,
   type MirrorFile,
+  PIECE_CHARS,
   type Position,
   signedBytes,
   START,
@@ -23,14 +24,15 @@ export type SnapshotSigner = (bytes: Uint8Array) => Promise<{ readonly peer: str
 
 /** Encoded batches, and the position after each. */
 interface MirrorLines {
-  /** split to stay below the maximum string length */
+  /** each fits the append buffer */
   readonly texts: readonly string[]
   readonly positions: readonly Position[]
 }
 
 /** Two snapshots and their batches are kept, in case one is corrupt. */
 const KEPT_SNAPSHOTS = 2
-const BUFFER_BYTES = 256 * 1024
+/** Holds two pieces of a line, at up to three bytes of UTF-8 for each character. */
+const BUFFER_BYTES = 8 * PIECE_CHARS
 /** Longer batches are split across lines, because untrusted peers influence their size. */
 const LINE_CHARS = 4 * 1024 * 1024
 /** suffix of a file being written */
@@ -111,10 +113,12 @@ export class Mirror {
       for (const part of partsOf(writes)) {
         const line = chainedLine(hash, { n, ...part })
         hash = line.hash
-        text += line.text
-        if (text.length < LINE_CHARS) continue
-        texts.push(text)
-        text = ''
+        for (const piece of line.pieces) {
+          text += piece
+          if (text.length < PIECE_CHARS) continue
+          texts.push(text)
+          text = ''
+        }
       }
       return { n, hash }
     })
@@ -128,7 +132,7 @@ export class Mirror {
   async append({ texts, positions }: MirrorLines): Promise<void> {
     if (this.#file === undefined) throw new NightshiftError('NS_E_INTERNAL', 'the mirror has no snapshot to follow')
     for (const text of texts) {
-      const bytes = this.#encoded(text)
+      const bytes = this.#buffer.subarray(0, this.#buffer.write(text, 'utf8'))
       // a write may be partial; appendFile handles that, at twice the cost
       for (let at = 0; at < bytes.length;) at += (await this.#file.write(bytes, at)).bytesWritten
       this.#bytes += bytes.length
@@ -140,19 +144,13 @@ export class Mirror {
     await this.#file?.datasync()
   }
 
-  #encoded(text: string): Uint8Array {
-    // a character takes at most three bytes of UTF-8
-    if (text.length * 3 > BUFFER_BYTES) return Buffer.from(text, 'utf8')
-    return this.#buffer.subarray(0, this.#buffer.write(text, 'utf8'))
-  }
-
   /** Begins the file for the batches after `at`. Call `snapshot` for the same position next. */
   async begin(at: Position): Promise<void> {
     const path = join(this.#dir, nameOf('batches', at.n))
     const file = await open(path + UNFINISHED, 'w', 0o600)
     const header = chainedLine(CHAIN_START, { batchesAfter: at.n, chain: at.hash })
     try {
-      await file.appendFile(header.text)
+      await file.appendFile(header.pieces.join(''))
       await file.datasync()
       await moveFile(path + UNFINISHED, path)
     } catch (error) {
@@ -179,20 +177,22 @@ export class Mirror {
     const file = await open(path + UNFINISHED, 'w', 0o600)
     try {
       let line = chainedLine(CHAIN_START, { snapshotAt: at.n, chain: at.hash })
-      let pending = line.text
+      let pending = line.pieces.join('')
       let count = 0
       for await (const [key, value] of entries) {
         line = chainedLine(line.hash, { k: key, v: value })
-        pending += line.text
         count++
-        if (pending.length < 1_048_576) continue
-        await reserve?.admit(pending.length)
-        await file.appendFile(pending)
-        pending = ''
+        for (const piece of line.pieces) {
+          pending += piece
+          if (pending.length < 1_048_576) continue
+          await reserve?.admit(pending.length)
+          await file.appendFile(pending)
+          pending = ''
+        }
       }
       const signed = await sign?.(signedBytes(line.hash))
       await reserve?.admit(pending.length)
-      await file.appendFile(pending + chainedLine(line.hash, { end: count, ...signed }).text)
+      await file.appendFile(pending + chainedLine(line.hash, { end: count, ...signed }).pieces.join(''))
       await file.datasync()
     } catch (error) {
       await removeFile(path + UNFINISHED)

@@ -105,7 +105,7 @@ export function checkedValue(key: string, stored: string): string {
 }
 
 function checksum(key: string, value: string): string {
-  const sum = crc32(`${key}\0${value}`)
+  const sum = crc32(value, crc32(`${key}\0`))
   // in halves: V8 formats numbers from 2^31 up as floats, which takes longer than the CRC
   return (sum >>> 16).toString(16).padStart(4, '0') + (sum & 0xffff).toString(16).padStart(4, '0')
 }

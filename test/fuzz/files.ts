@@ -149,7 +149,7 @@ function rechained(dice: Prng, text: string): string {
         typeof mutated === 'object' && mutated !== null && !Array.isArray(mutated) ? mutated : {}
       )
       hash = isHeader ? (body.chain ?? again.hash) : again.hash
-      return verifyChainedLine(CHAIN_START, line) === own && i === 0 && i !== bad ? `${line}\n` : again.text
+      return verifyChainedLine(CHAIN_START, line) === own && i === 0 && i !== bad ? `${line}\n` : again.pieces.join('')
     })
     .join('')
 }

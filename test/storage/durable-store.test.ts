@@ -94,6 +94,24 @@ describe('a store with a mirror', () => {
     expect(await checkMirror(join(dir, 'mirror'))).toMatchObject({ position: { n: 4 }, damages: [] })
   })
 
+  it('mirrors long values with characters of any width, in batches and in snapshots', async () => {
+    const values = {
+      a: '😀'.repeat(400_000),
+      bb: '😀'.repeat(400_000),
+      c: '漢"\n'.repeat(200_000),
+      d: '漢'.repeat(65_400)
+    }
+    for (const snapshotBytes of [Infinity, 1]) {
+      const store = await openIt(snapshotBytes)
+      await Promise.all(Object.entries(values).map(async ([key, value]) => await store.batch([{ key, value }])))
+      await store.close()
+      expect(await checkMirror(join(dir, 'mirror'))).toMatchObject({ damages: [] })
+      await repairFromMirror(join(dir, 'state'), join(dir, 'mirror'), () => undefined)
+      const repaired = await openIt()
+      expect(await all(repaired).finally(async () => await repaired.close())).toEqual(values)
+    }
+  })
+
   it('orders concurrent batches and numbers them consecutively', async () => {
     const store = await openIt()
     await Promise.all(
