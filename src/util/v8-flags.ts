@@ -15,7 +15,9 @@ export function limitHelperThreads(): void {
 
 const MIN_GROWTH_PERCENT = 30
 /** Buffers count as growth until they are collected. With less room, a transfer causes many full collections. */
-const MIN_GROWTH_BYTES = 64 * 1024 ** 2
+const BUFFER_ROOM_BYTES = 64 * 1024 ** 2
+/** That room shrinks so that it takes no heap beyond this size. */
+const SMALL_HEAP_BYTES = 128 * 1024 ** 2
 
 /**
  * By default the heap may double between collections, which costs hundreds of MiB on a job of 100,000 chunks. Call
@@ -24,7 +26,8 @@ const MIN_GROWTH_BYTES = 64 * 1024 ** 2
  */
 export function tuneHeapGrowth(): void {
   const adjust = (): void => {
-    const percent = Math.round((100 * MIN_GROWTH_BYTES) / getHeapStatistics().used_heap_size)
+    const used = getHeapStatistics().used_heap_size
+    const percent = Math.round((100 * Math.min(BUFFER_ROOM_BYTES, SMALL_HEAP_BYTES - used)) / used)
     setFlagsFromString(`--heap-growing-percent=${Math.max(MIN_GROWTH_PERCENT, percent)}`)
   }
   adjust()
