@@ -7,6 +7,7 @@ import buildWhenChanged from '../support/build.ts'
 import { ended } from '../support/nodes.ts'
 
 const OBJECT_BYTES = 5 * MIB
+const RECEIPT_REQUESTS = 10
 const PARTS = ['cpu', 'disk', 'memory']
 
 /**
@@ -102,7 +103,7 @@ async function runJob(rig: BucketRig, out: string, direct: boolean, secret: keyo
   }
   if (job.state !== 'COMPLETED') throw new Error(`the job has failed: ${JSON.stringify(job.error)}`)
   const seconds = elapsed()
-  await rig.api.call('GET', `/v1/computing/jobs/${job.id}/receipt`)
+  await awaitReceipt(rig, job.id)
   const peakMemoryMiB = Number(/VmHWM:\s*(\d+)/.exec(await readFile(`${proc}/status`, 'utf8'))?.[1]) / 1024
   const { referenceRuns } = job
   return {
@@ -113,6 +114,17 @@ async function runJob(rig: BucketRig, out: string, direct: boolean, secret: keyo
     peakMemoryMiB,
     referenceRuns
   }
+}
+
+/** That of a large job takes longer than one request waits. */
+async function awaitReceipt(rig: BucketRig, id: string): Promise<void> {
+  for (let left = RECEIPT_REQUESTS; ; left--)
+    try {
+      await rig.api.call('GET', `/v1/computing/jobs/${id}/receipt`)
+      return
+    } catch (error) {
+      if (left === 1 || !String(error).includes('NS_E_BLOB_MISSING')) throw error
+    }
 }
 
 async function cpuSecondsOf(rig: BucketRig, command: readonly string[]): Promise<number> {
