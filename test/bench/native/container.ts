@@ -24,7 +24,7 @@ const MANIFEST = {
 export async function warmContainer(): Promise<readonly Line[]> {
   if (BUSYBOX === undefined || !existsSync(BUSYBOX))
     throw new NotMeasured('busybox is missing, "apt install busybox-static" brings it')
-  const cluster = await SmallCluster.start({ workers: 1, workerArgs: ['--engine', 'none'] })
+  const cluster = await SmallCluster.start({ workers: 1, workerArgs: ['--engine', 'none', '--containers-of-others'] })
   try {
     const { api, coordinator } = cluster
     const endpoint = await readEndpoint(coordinator.dataDir)

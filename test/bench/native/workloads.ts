@@ -2,7 +2,7 @@ import { type ChildProcess, execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { createWriteStream, existsSync } from 'node:fs'
 import { mkdir, readFile, writeFile } from 'node:fs/promises'
-import { availableParallelism } from 'node:os'
+import { availableParallelism, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { type Cluster, startCluster, stopNodes } from '../../../src/cluster/cluster.ts'
@@ -67,6 +67,8 @@ export async function sweepPoints(): Promise<readonly Line[]> {
 
 /** The same sweep with one container per point, using Debian's Python. */
 export async function sweepInContainers(): Promise<readonly Line[]> {
+  // approves the image's build
+  process.env['NIGHTSHIFT_TRUSTED_FOLDERS'] = tmpdir()
   return await onCluster('parallel', async (folder, cores) => {
     const { dir } = folder
     await writeFile(join(dir, 'point.py'), POINT)
