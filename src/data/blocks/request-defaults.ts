@@ -41,7 +41,7 @@ export function fieldsOfTemplate(template: Template | undefined): RequestFields 
     : { ...pick(template, ['params', 'config']), ...plainFields(template), name: template.id }
 }
 
-/** Of a template's alternatives, such as `count` and `size`, keeps only those that the request gives if it gives any. */
+/** If a request gives one of an engine's alternatives, such as `count` or `size`, drops the template's others. */
 export function withoutAlternatives(given: RequestFields, template: RequestFields): RequestFields {
   const paramsOf = (kind: 'partitioner' | 'assembler'): Values => {
     const { alternatives = [] } = builtinEngines[kind](template[kind] ?? '') ?? {}

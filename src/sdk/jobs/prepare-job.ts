@@ -154,7 +154,7 @@ function typedParams({ param = [] }: JobOptions): BlockParams {
   return mergeParams({ partitioner: {}, app: {}, assembler: {} }, param)
 }
 
-/** What the options leave of a template. Fewer of its fields apply here than to a job that is created through the API. */
+/** What the options leave of a template. Fewer of its fields apply here than in the API. */
 function templateDefaults(template: Template | undefined, options: JobOptions): RequestDefaults {
   const typed: RequestFields = {
     ...pick(options, ['name', 'partitioner', 'assembler']),
