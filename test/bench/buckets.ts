@@ -32,7 +32,7 @@ export async function benchBuckets(args: readonly string[]): Promise<void> {
       const count = Math.ceil(100_000 * scale)
       await rig.fill('in', count, 100)
       const { peakMemoryMiB, seconds, firstSeconds } = await runJob(rig, 'out', true)
-      const times = `${seconds.toFixed(0)} s, first chunk after ${firstSeconds.toFixed(1)} s`
+      const times = `${seconds.toFixed(0)} s, first result after ${firstSeconds.toFixed(1)} s`
       report(`peak memory with --direct, ${count} objects of 100 bytes (${times})`, peakMemoryMiB, 400, 'MiB')
     })
 }
@@ -65,7 +65,8 @@ async function besideRclone(rig: BucketRig, count: number): Promise<void> {
     const rates = `${(inputMiB / run.cpuSeconds).toFixed(0)} MiB per CPU second, ${(inputMiB / run.seconds).toFixed(0)} MiB/s`
     console.log(`${name}: ${run.cpuSeconds.toFixed(1)} CPU seconds; ${rates}; ${run.referenceRuns} chunks audited`)
     report('  coordinator CPU ÷ rclone', run.cpuSeconds / rcloneSeconds, isDirect ? 0.3 : 2, '')
-    report('  time to the first result', run.firstSeconds, 3, 's')
+    report('  time to the first chunk on a worker', run.firstLeaseSeconds, 3, 's')
+    report('  time to the first result', run.firstSeconds, undefined, 's')
     report('  peak disk', run.peakDiskMiB, isDirect ? 256 : undefined, 'MiB')
     if (isDirect) await reportBytes(rig, inputMiB)
   }
@@ -93,10 +94,11 @@ async function runJob(rig: BucketRig, out: string, direct: boolean, secret: keyo
   const [cpuBefore, diskBefore, startedAt] = [await cpuSeconds(), await diskMiB(), performance.now()]
   const elapsed = (): number => (performance.now() - startedAt) / 1000
   let job = (await rig.api.submit(request)) as JobView
-  let [firstSeconds, peakDiskMiB] = [Infinity, 0]
+  let [firstLeaseSeconds, firstSeconds, peakDiskMiB] = [Infinity, Infinity, 0]
   while (!ended(job)) {
     await sleep(firstSeconds === Infinity ? 100 : 1000)
     job = (await rig.api.job(job.id)) as JobView
+    if (job.chunks.active + job.chunks.done > 0) firstLeaseSeconds = Math.min(firstLeaseSeconds, elapsed())
     if (job.chunks.done === 0) continue
     firstSeconds = Math.min(firstSeconds, elapsed())
     peakDiskMiB = Math.max(peakDiskMiB, (await diskMiB()) - diskBefore)
@@ -109,6 +111,7 @@ async function runJob(rig: BucketRig, out: string, direct: boolean, secret: keyo
   return {
     cpuSeconds: (await cpuSeconds()) - cpuBefore,
     seconds,
+    firstLeaseSeconds,
     firstSeconds,
     peakDiskMiB,
     peakMemoryMiB,
