@@ -1,4 +1,4 @@
-import { formatByc, MAX_UNITS, parseByc } from '../model/bytechip.ts'
+import { formatByc, isEnough, MAX_UNITS, parseByc } from '../model/bytechip.ts'
 import { NightshiftError } from '../model/errors.ts'
 import {
   type JobSettings,
@@ -84,7 +84,7 @@ export function checkSettings(turn: Turn, job: Job, { settings, task }: Settings
   if (settings.distrust !== undefined && (state === 'SETTLING' || state === 'ASSEMBLING' || state === 'DELIVERING'))
     throw impossible(`job ${id} is already delivering its result`, `when it has ended, ${reuseRemedy(id)}`)
   const committed = committedFunds(turn.state, job)
-  if (budget !== undefined && parseByc(budget) < committed)
+  if (budget !== undefined && !isEnough(parseByc(budget), committed))
     throw impossible(
       `job ${id} has already spent or promised ${formatByc(committed)} BYC, which is more than ${budget}`,
       `choose a budget of ${suggestedAmount(committed)} or more`
@@ -123,7 +123,11 @@ export function applySettings(turn: Turn, job: Job, { settings, task }: Settings
     const revision: Revision = { until: turn.now, ...specHash, ...pick(record.spec.config, REVISED_SETTINGS) }
     adoptSpec(turn, job, { ...spec, revisions: [...(spec.revisions ?? []), revision] }, task)
   } else adoptSpec(turn, job, spec, undefined)
-  if (settings.budget !== undefined) record.budget = parseByc(settings.budget)
+  if (settings.budget !== undefined) {
+    // the two may differ beyond the ninth decimal
+    const [budget, committed] = [parseByc(settings.budget), committedFunds(turn.state, job)]
+    record.budget = budget > committed ? budget : committed
+  }
   record.maxPrice = maxPriceOf(spec, record.budget)
   returnExcessFunds(turn, job)
   if (changes.some(({ name }) => name === 'memoryMiB' || name === 'maxPrice')) discardBids(job)

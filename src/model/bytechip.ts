@@ -14,15 +14,24 @@ export function tariff(cores: number, memoryMiB: number): bigint {
   return BigInt(Math.ceil(750 * cores + (250 * memoryMiB) / 1024))
 }
 
+const NANO_PER_BYC = 1_000_000_000n
+
+/** Rounds to the nine decimals that users see. */
+function toNano(units: bigint): bigint {
+  return (units * NANO_PER_BYC + UNITS_PER_BYC / 2n) / UNITS_PER_BYC
+}
+
 /** Units as a decimal number of ByteChips, without trailing zeros: `0.00125`. */
 export function formatByc(units: bigint): string {
   const sign = units < 0n ? '-' : ''
-  const abs = units < 0n ? -units : units
-  const whole = abs / UNITS_PER_BYC
-  const fraction = ((abs % UNITS_PER_BYC) * 1_000_000_000n + UNITS_PER_BYC / 2n) / UNITS_PER_BYC
-  if (fraction >= 1_000_000_000n) return `${sign}${whole + 1n}`
-  const digits = fraction.toString().padStart(9, '0').replace(/0+$/, '')
-  return `${sign}${whole}${digits === '' ? '' : '.' + digits}`
+  const nano = toNano(units < 0n ? -units : units)
+  const digits = (nano % NANO_PER_BYC).toString().padStart(9, '0').replace(/0+$/, '')
+  return `${sign}${nano / NANO_PER_BYC}${digits === '' ? '' : '.' + digits}`
+}
+
+/** Compares amounts as they are printed, so that a user can give back a printed amount. Units are finer than that. */
+export function isEnough(amount: bigint, needed: bigint): boolean {
+  return toNano(amount) >= toNano(needed)
 }
 
 /**
@@ -38,7 +47,7 @@ export function parseByc(text: string): bigint {
   }
   const [whole = '', decimals = ''] = amount.split('.')
   const fraction = BigInt(decimals.padEnd(9, '0'))
-  return BigInt(whole) * UNITS_PER_BYC + (fraction * UNITS_PER_BYC) / 1_000_000_000n
+  return BigInt(whole) * UNITS_PER_BYC + (fraction * UNITS_PER_BYC) / NANO_PER_BYC
 }
 
 /** Converts ByteChips to units, rounded to nine decimals. */

@@ -12,7 +12,7 @@ import {
 import type { Transfer } from '../../ledger/journal-entry.ts'
 import { CLIENT_KEY_PREFIX } from '../../ledger/ledger.ts'
 import { chunkPrice } from '../../market/pricing.ts'
-import { formatByc } from '../../model/bytechip.ts'
+import { formatByc, isEnough } from '../../model/bytechip.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
 import { workMs } from '../scheduling/estimates.ts'
@@ -130,9 +130,9 @@ export function checkFunds(turn: Turn, job: Job): void {
   const chunk = chunkPrice(needs, workMs(job), 1000)
   const min = chunk < record.budget ? chunk : record.budget
   checkLimit(turn, record.user, record.spec.config.budget === undefined ? min : record.budget)
-  if (onHand < min)
+  if (!isEnough(onHand, min))
     throw new NightshiftError('NS_E_FUNDS', lowAccountText(state, record), { remedy: topUpRemedy(state, record) })
-  if (record.spec.config.budget === undefined || onHand >= record.budget) return
+  if (record.spec.config.budget === undefined || isEnough(onHand, record.budget)) return
   throw new NightshiftError(
     'NS_E_FUNDS',
     `the job may cost ${formatByc(record.budget)} BYC, ` +

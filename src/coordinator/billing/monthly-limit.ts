@@ -1,4 +1,4 @@
-import { formatByc } from '../../model/bytechip.ts'
+import { formatByc, isEnough } from '../../model/bytechip.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { CoordinatorState, Spending } from '../state.ts'
 import { SPENDING } from '../tables.ts'
@@ -51,7 +51,7 @@ export function limitLeft({ state, now }: Turn, user: string): bigint | undefine
 /** @throws NS_E_FUNDS if `units` would exceed the user's monthly limit */
 export function checkLimit(turn: Turn, user: string, units: bigint): void {
   const left = limitLeft(turn, user)
-  if (left === undefined || left >= units) return
+  if (left === undefined || isEnough(left, units)) return
   throw new NightshiftError('NS_E_FUNDS', limitText(turn, user), { remedy: limitRemedy(user) })
 }
 

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { userFunds } from '../../../src/coordinator/billing/funds.ts'
 import { available, userAccount } from '../../../src/ledger/accounts.ts'
-import { formatByc, UNITS_PER_BYC } from '../../../src/model/bytechip.ts'
+import { formatByc, parseByc, UNITS_PER_BYC } from '../../../src/model/bytechip.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import { FULL } from '../../support/full.ts'
@@ -110,6 +110,19 @@ describe('a user account', () => {
     for (const id of ids) expect(stateOf(net, id)).toMatchObject({ state: 'COMPLETED' })
     const months = Object.values(net.coordinator.spending.get('local')?.months ?? {})
     expect(months).toEqual([net.earned('w1')])
+  })
+
+  it.each(['balance', 'monthly limit'])('accepts its printed %s as a budget, and no more', bound => {
+    // 18 units are five steps of the ninth decimal, so these are all the ways to round
+    for (let units = 5_757_000n; units < 5_757_018n; units++) {
+      const net = new SimulatedNetwork(1)
+      if (bound === 'balance') spendAllBut(net, units)
+      else net.onCoordinator({ kind: 'limit-user', user: 'local', limit: units })
+      const submit = (budget: string) => () =>
+        net.submit(simulatedJob(ID, { replicas: 1, budget }, parseByc(budget)), 1)
+      expect(submit(formatByc(units + 4n))).toThrow(expect.objectContaining({ code: 'NS_E_FUNDS' }))
+      expect(submit(formatByc(units))).not.toThrow()
+    }
   })
 
   it('deduplicates top-ups only by idempotency key', () => {
