@@ -24,6 +24,9 @@ if (fstatSync(1).isFile())
     done()
   }
 
+// A write beyond "ulimit -f" must fail with EFBIG. Without a listener, the package signal-exit makes its signal fatal.
+process.on('SIGXFSZ', () => undefined)
+
 // At exit Node restores the settings of its terminal, and aborts if that has hung up. It skips closed descriptors.
 const terminals = [0, 1, 2].filter(fd => isatty(fd))
 process.once('exit', () => {
