@@ -29,7 +29,8 @@ async function block(script: string, manifest: object = {}, files: Record<string
 it('tests an app even if the cache cannot be created', async () => {
   vi.stubEnv('NIGHTSHIFT_CACHE', '/dev/null/cache')
   onTestFinished(() => void vi.unstubAllEnvs())
-  const sandbox = { run: async () => ({ outcome: { ok: true }, files: [] }) } as unknown as BlockSandbox
+  const run = async () => ({ outcome: { ok: true }, files: [] })
+  const sandbox = { run, through: () => undefined } as unknown as BlockSandbox
   const { problems } = await runRepeatedly(
     TERMINAL,
     sandbox,

@@ -91,7 +91,7 @@ it('reports an app with a random seed, and blames no contributor', async () => {
   const { job, results, stderr } = await runApp('random', 'head -c 4096 /dev/urandom | tr -dc a-z')
   expect(new Set(results).size).toBe(4)
   expect(job).toMatchObject({ strikes: 0, verification: { suspect: true, achieved: 0 } })
-  expect(stderr.match(/warning: .*"determinism".*CHUNK_SEED/g)).toHaveLength(1)
+  expect(stderr.match(/warning: .*CHUNK_SEED.*"determinism"/g)).toHaveLength(1)
   const { costs } = await json<{ costs: JobCosts }>(`job explain ${job.id}`)
   const codes = costs.workers.flatMap(({ lost }) => Object.keys(lost))
   expect(codes).toContain('NOT_DETERMINISTIC')
