@@ -13,7 +13,7 @@ import type { OwnAddresses } from '../libp2p/own-addresses.ts'
 const POLL_MS = 2_000
 /** How long a report is valid before the peer is asked again. */
 const FRESH_MS = 10 * 60_000
-/** Retry delay after a failed request, reduced by up to 50% jitter. */
+/** Retry delay after a failed request or a first failed dial, reduced by up to 50% jitter. */
 const RETRY_MS = 30_000
 /** Number of reports kept. */
 const MAX_REPORTS = 3
@@ -23,6 +23,7 @@ interface DialBackReport {
   /** the reporting peer */
   readonly by: string
   readonly at: number
+  readonly freshUntil: number
   readonly results: readonly DialBackResult[]
 }
 
@@ -84,7 +85,7 @@ export class ReachabilityCheck {
     // The array's identity changes with the addresses, so stale responses can be dropped.
     const claims = this.#claims ?? own
     const now = clock.now()
-    const fresh = [...this.#reports].flatMap(([host, { at }]) => (now - at < FRESH_MS ? host : []))
+    const fresh = [...this.#reports].flatMap(([host, { freshUntil }]) => (now < freshUntil ? host : []))
     if (claims.length === 0) return
     const due = connections().filter(
       connection =>
@@ -101,10 +102,7 @@ export class ReachabilityCheck {
 
   /** Whether any peer failed to dial this node. Reported successes may be forged to keep it from using relays. */
   get hasFailedDial(): boolean {
-    return [...this.#reports.values()].some(({ results }) => {
-      const tried = results.filter(({ outcome }) => outcome !== 'NOT_YOURS')
-      return tried.length > 0 && tried.every(({ outcome }) => outcome !== 'DIALED')
-    })
+    return [...this.#reports.values()].some(({ results }) => isFailedDial(results))
   }
 
   view(): Omit<Reachability, 'relay'> {
@@ -132,12 +130,15 @@ export class ReachabilityCheck {
       const { results } = await sendJsonRequest(connection, DIAL_BACK, { addresses: [...claims] }, this.#stop.signal)
       if (claims === this.#claims) {
         const plausible = plausibleResults(results, claims, this.#init.local)
-        this.#reports.set(hostOrPeer(connection), { by: peer, at: clock.now(), results: plausible })
+        // A dial also fails when either machine is busy for a few seconds, so a failure is tested once more.
+        const before = this.#reports.get(hostOrPeer(connection))?.results ?? []
+        if (!isFailedDial(plausible) || isFailedDial(before)) wait = FRESH_MS
+        const at = clock.now()
+        this.#reports.set(hostOrPeer(connection), { by: peer, at, freshUntil: at + wait, results: plausible })
         const seen = plausible.flatMap(it =>
           it.outcome === 'DIALED' && isExternal(it.address, claims) ? it.address : []
         )
         if (seen.length > 0) this.#seenBy.set(hostOrPeer(connection), seen)
-        wait = FRESH_MS
         this.#publish()
       }
     } catch (error) {
@@ -190,6 +191,11 @@ export class ReachabilityCheck {
       )
     this.#init.onChange(dialable)
   }
+}
+
+function isFailedDial(results: readonly DialBackResult[]): boolean {
+  const tried = results.filter(({ outcome }) => outcome !== 'NOT_YOURS')
+  return tried.length > 0 && tried.every(({ outcome }) => outcome !== 'DIALED')
 }
 
 /** Whether an address is public and not one of ours, such as a NAT's. */

@@ -214,6 +214,40 @@ describe('dial-back', () => {
     expect(transport.addresses({ isSure: true })).toEqual([address])
   })
 
+  it.each([
+    { second: 'DIALED', dialable: true },
+    { second: 'TIMED_OUT', dialable: false }
+  ] as const)('tests a failed dial once more, and keeps the outcome $second', async ({ second, dialable }) => {
+    vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
+    onTestFinished(() => void vi.useRealTimers())
+    const peer = await rawPeer()
+    const start = Date.now()
+    const askedAt: number[] = []
+    let now = start
+    await serveJsonRequests(peer.node, DIAL_BACK, createLogger('silent'), async ({ addresses }) => {
+      const outcome = askedAt.push(now - start) === 1 ? 'TIMED_OUT' : second
+      return await Promise.resolve({ results: addresses.map(address => ({ address, outcome })) })
+    })
+    const { transport, address } = await startNode({ clock: { now: () => now } })
+    await peer.node.dial(multiaddr(address))
+    const checkAfter = async (ms: number): Promise<boolean | 'unknown'> => {
+      now = start + ms
+      await until(() => {
+        vi.advanceTimersByTime(2000)
+        return transport.reachability().checkedAt === now
+      })
+      return transport.reachability().dialable
+    }
+    expect(await checkAfter(0)).toBe(false)
+    expect(await checkAfter(30_000)).toBe(dialable)
+    now = start + 600_000
+    vi.advanceTimersByTime(2000)
+    // a round trip on the same connection, which a request of the node would precede
+    await peer.node.services.identify.identify(await peer.node.dial(multiaddr(address)))
+    await checkAfter(630_000)
+    expect(askedAt).toEqual([0, 30_000, 630_000])
+  })
+
   it('rejects too many addresses and too frequent requests', async () => {
     const node = await startNode({ role: 'coordinator', profile: 'open' })
     const peer = await rawPeer()
