@@ -85,7 +85,8 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
   delete job.record.pausedAt
   if (state === 'CANCELLED' || (state === 'COMPLETED' && job.record.failed > 0)) job.record.canRetry = true
   setState(turn, job, state)
-  for (const chunk of chunksAt(job, job.needsAttempt)) job.chunks[chunk.index] = compactChunk(job, chunk)
+  for (const waiting of [job.needsAttempt, job.live.earlyFailure?.deferred ?? []])
+    for (const chunk of chunksAt(job, waiting)) job.chunks[chunk.index] = compactChunk(job, chunk)
   clearActive(job)
   for (const key of turn.state.resultChecks)
     if (key.startsWith(`${job.record.id}/`)) turn.state.resultChecks.delete(key)

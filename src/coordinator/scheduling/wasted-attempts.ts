@@ -28,8 +28,8 @@ export function countWastedAttempts({ openJobs, wastedAttempts }: CoordinatorSta
 }
 
 /** After a retry a million chunks can wait, of which few have an attempt. */
-function triedChunks({ chunks, needsAttempt, active }: Job): ReadonlySet<number> {
-  const tried = new Set(active)
+function triedChunks({ chunks, needsAttempt, active, live }: Job): ReadonlySet<number> {
+  const tried = new Set([...active, ...(live.earlyFailure?.deferred ?? [])])
   for (const index of needsAttempt) if (chunks[index]?.attempts.length !== 0) tried.add(index)
   return tried
 }

@@ -46,7 +46,7 @@ it('keeps all chunk errors but the first only in the database', () => {
   expect(record.error?.message).toContain('20 of 20 chunks failed; chunk 0: APP_FAILED: aaa')
   expect(attemptsInMemory(net)).toBe(0)
   expect(chunks.filter(({ error }) => error !== undefined)).toEqual([])
-  const stored = CHUNKS.decode(net.written().find(({ key }) => key === CHUNKS.key([ID, 19]))?.value ?? '')
+  const stored = CHUNKS.decode(net.written().find(({ key }) => key === CHUNKS.key([ID, 2]))?.value ?? '')
   expect(stored).toMatchObject({ error: { message: `APP_FAILED: ${LONG}` }, attempts: { length: 2 } })
 })
 

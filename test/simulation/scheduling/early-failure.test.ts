@@ -8,11 +8,11 @@ import type { WorkerBehaviour } from '../simulated-worker.ts'
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const CHUNKS = 30
 
-function start(seed: number, workers: readonly Partial<WorkerBehaviour>[], config = {}) {
+function start(seed: number, workers: readonly Partial<WorkerBehaviour>[], config = {}, chunks = CHUNKS) {
   const network = new SimulatedNetwork(seed, { platforms: [] })
   for (const [i, behaviour] of workers.entries())
     network.addWorker(`w${i}`, { taskMs: 5000, slots: 1, network: `192.0.2.${i + 1}`, ...behaviour })
-  network.submit(simulatedJob(ID, { replicas: 1, ...config }), CHUNKS)
+  network.submit(simulatedJob(ID, { replicas: 1, ...config }), chunks)
   return { network, job: network.coordinator.jobs.get(ID) as Job }
 }
 
@@ -27,6 +27,16 @@ describe('a job whose first chunks fail alike', () => {
     network.run(3_600_000)
     expect(job.record).toMatchObject({ state: 'FAILED', failed: CHUNKS, error: { code: 'NS_E_CHUNK_FAILED' } })
     expect(job.record.executions).toBeLessThanOrEqual(CHUNKS + 6)
+  })
+
+  it('holds few failures in memory, and still tries the chunks of a large job once', () => {
+    const { network, job } = start(1, times(3, { failsWith: 'app', taskMs: 1000, slots: 4 }), {}, 600)
+    for (let i = 0; i < 600 && job.record.state !== 'FAILED'; i++) {
+      network.run(1000)
+      expect(job.chunks.flatMap(({ attempts }) => attempts).length).toBeLessThan(150)
+    }
+    expect(job.record).toMatchObject({ state: 'FAILED', failed: 600 })
+    expect(job.record.executions).toBeLessThan(630)
   })
 
   it('makes up the retries once a chunk succeeds', () => {

@@ -18,6 +18,8 @@ import { dequeue } from '../../job-counts.ts'
 
 /** How many chunks keep all their retries. */
 const FIRST_CHUNKS = 3
+/** A deferred chunk keeps its worker's text in memory, and does not hold back fresh chunks. */
+const MAX_DEFERRED = 100
 
 /** Call after the app has failed on a chunk and the attempt has ended. */
 export function noteEarlyFailure(turn: Turn, { job, chunk, attempt }: AttemptContext, reason: Reason): void {
@@ -33,20 +35,22 @@ export function noteEarlyFailure(turn: Turn, { job, chunk, attempt }: AttemptCon
   if (early.isCredible !== true && early.hosts.add(hostOf(attempt)).size > maxColluders(turn.state, job, chunk))
     early.isCredible = true
   if (early.first.has(chunk.index) || chunk.state !== 'PENDING' || early.isMakingUp === true) return
+  if (early.deferred.size >= MAX_DEFERRED) return
   early.deferred.add(chunk.index)
   dequeue(job, chunk)
 }
 
-/** Makes up the deferred retries, or gives their chunks up once nothing else is left to run. */
+/** Makes up the deferred retries, or gives their chunks up once nothing else is left to run or too many wait. */
 export function reviewEarlyFailure(turn: Turn, job: Job): void {
   const { record, live } = job
   const early = live.earlyFailure
   if (early === undefined) return
   const isOver = hasResult(job) || early.spec !== record.spec
-  if (!isOver && pendingChunks(job) + job.active.size > 0) return
-  if (isOver) delete live.earlyFailure
   // with partial results, one chunk that only forgers have tried can change the outcome
   const isLost = !isOver && haveFirstFailed(job, early) && !record.spec.config.allowPartial
+  const isBusy = !isOver && pendingChunks(job) + job.active.size > 0
+  if (isBusy && !(isLost && early.deferred.size >= MAX_DEFERRED)) return
+  if (isOver) delete live.earlyFailure
   for (const chunk of chunksAt(job, early.deferred)) {
     if (chunk.state !== 'PENDING') continue
     const { code, text } = attemptsIn(chunk, 'FAILED').at(-1)?.reason ?? early.reason
@@ -54,7 +58,7 @@ export function reviewEarlyFailure(turn: Turn, job: Job): void {
     else requeue(turn, job, chunk)
   }
   early.deferred.clear()
-  early.isMakingUp = true
+  if (!isBusy) early.isMakingUp = true
 }
 
 export function earlyFailureWarning(job: Job): string | undefined {
