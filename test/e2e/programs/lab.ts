@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { chmod, cp, mkdir, readdir, readFile, rename, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
 import type { JobView } from '../../../src/model/job.ts'
 import { UserMachines } from '../../support/user-machines.ts'
 import { VolunteerPool } from '../../support/volunteers.ts'
@@ -74,11 +75,23 @@ export class Lab {
     // with one volunteer away, every chunk needs the forger
     const away = program.isChaotic === true ? 'host3' : 'host2'
     await this.pool.json(`node dismiss ${away}`)
+    const running = this.run(program, `--replicas 2 ${options}`)
     try {
-      return await this.run(program, `--replicas 2 ${options}`)
+      await this.#untilEndOrBan(running)
     } finally {
-      await rm(forged)
       await this.pool.machines.output(`nightshift node dismiss ${away} --remove`)
+    }
+    return await running.finally(async () => await rm(forged))
+  }
+
+  /** If the forger is banned before it has run every chunk, the job waits for a second volunteer. */
+  async #untilEndOrBan(running: Promise<unknown>): Promise<void> {
+    const ended = Promise.allSettled([running]).then(() => true)
+    while (!(await Promise.race([ended, delay(3000, false)]))) {
+      const { jobs } = await this.pool.json<{ jobs: JobView[] }>('job list --limit 1')
+      if (jobs[0]?.state !== 'STALLED') continue
+      const forger = (await this.pool.workers()).find(({ name }) => name === FORGER)
+      if ((forger?.restrictions ?? []).length > 0) return
     }
   }
 
@@ -135,7 +148,8 @@ export async function expectRightChecks(lab: Lab, program: Program): Promise<voi
   expect(forged, forged.stderr).toMatchObject({ code: 0, refused: expect.arrayContaining([FORGER]) })
   expect(forged.paid).not.toContain(FORGER)
   expect(forged.struck.filter(name => name !== FORGER)).toEqual([])
-  expect(forged.job.warnings.join()).not.toContain('Next time')
+  const hasOtherCpuDiffered = program.isChaotic === true && forged.refused.length > 1
+  if (!hasOtherCpuDiffered) expect(forged.job.warnings.join()).not.toContain('Next time')
   if (forged.struck.length > 0) expect(forged.stderr).toMatch(/host1 \S+ got a strike/)
   console.log(`${program.name}: paid ${honest.paid.join()}; forger struck: ${forged.struck.length > 0}; ${remedy}`)
 }

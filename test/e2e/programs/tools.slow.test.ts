@@ -27,7 +27,10 @@ describe.runIf(hasNetworks && process.arch === 'x64')("other people's programs o
   )
 
   it('tells a forger of its ban, until it is pardoned', async () => {
-    await lab.runWithForger({ ...HMMER, line: "'echo {} >{}.txt' ::: a b c", forgery: 'sed -i s/^/x/ ./*.txt' })
+    // too many chunks for the forger to run before its ban
+    const line = "--chunk 1 'echo {} >{}.txt' ::: $(seq 12)"
+    const forged = await lab.runWithForger({ ...HMMER, line, forgery: 'sed -i s/^/x/ ./*.txt' })
+    expect(forged, forged.stderr).toMatchObject({ code: 0, paid: ['host2', 'host3'], struck: [FORGER] })
     const codes = async () =>
       (await lab.pool.json<WorkerStatus>('status', FORGER)).coordinators.flatMap(({ restrictions = [] }) =>
         restrictions.map(({ reason }) => reason.code)
