@@ -125,6 +125,20 @@ describe('a strike', () => {
     expect(codes('forger')).toEqual(['BANNED'])
   })
 
+  it('leaves no machine unnamed in the comparisons that were under way', () => {
+    const setup = { platforms: WITH_CONTAINERS, unchecked: true, bits: 'new', numericClass: 'new', fetchMs: 500 }
+    const net = new SimulatedNetwork(1, setup)
+    for (const name of ['a', 'b', 'c', 'forger'])
+      net.addWorker(name, { ...ofKind('new'), ...CONTAINER, network: name, lies: name === 'forger' })
+    net.quiet(1000)
+    const record = simulatedJob(ID, { replicas: 2 }, 100_000_000_000n, { ...CONTAINER, ...FUZZY })
+    net.submit(record, 20)
+    net.run(600_000)
+    const names = record.differences?.flatMap(({ machines }) => machines)
+    expect(names).toContain('forger')
+    expect(names).not.toContain('')
+  })
+
   it('cannot be arranged by a host that claims the class of its victim', () => {
     const impostor = { ...ofKind('new'), numericClass: 'old' }
     const { finish } = pool({ ...ALIKE, impostor, old: { ...ofKind('old'), lies: true } }, WITH_CONTAINERS)

@@ -54,7 +54,7 @@ export function recordDifference(
   const holders = values.map(value => holdersOf(chunk, value))
   // what a killed command left behind says nothing about how results should be compared
   if (holders.flat().some(attempt => wasKilled(job, attempt))) return
-  const machines = holders.map(attempts => machineNameOf(turn.state, attempts.at(-1)?.worker ?? ''))
+  const machines = values.map(value => machineNameOf(turn.state, workerBehind(chunk, value)))
   const first = found.first && displayed(job, found.first)
   const dispute: Dispute = { chunk: chunk.index, machines, ...(largest === undefined ? {} : { first, largest }) }
   record.differences = [...(record.differences ?? []), dispute].slice(-MAX_LISTED_DISPUTES)
@@ -62,6 +62,12 @@ export function recordDifference(
   if (holders.every(attempts => attempts.length > 0))
     record.differenceKinds = withSightings(record.differenceKinds ?? [], all, pairOf(job, holders))
   turn.saveJob(job)
+}
+
+/** The result may have been recalled while it was compared. */
+function workerBehind(chunk: Chunk, value: string): string {
+  const attempt = holdersOf(chunk, value).at(-1) ?? chunk.attempts.findLast(({ result }) => result?.value === value)
+  return attempt?.worker ?? ''
 }
 
 function pairOf(job: Job, holders: readonly (readonly RevealedAttempt[])[]): ComparedPair {
