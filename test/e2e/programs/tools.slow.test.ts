@@ -27,10 +27,10 @@ describe.runIf(hasNetworks && process.arch === 'x64')("other people's programs o
   )
 
   it('tells a forger of its ban, until it is pardoned', async () => {
-    // too many chunks for the forger to run before its ban
-    const line = "--chunk 1 'echo {} >{}.txt' ::: $(seq 12)"
-    const forged = await lab.runWithForger({ ...HMMER, line, forgery: 'sed -i s/^/x/ ./*.txt' })
-    expect(forged, forged.stderr).toMatchObject({ code: 0, paid: ['host2', 'host3'], struck: [FORGER] })
+    // the forger is banned before it ends the last chunk, which leaves the job short of a volunteer
+    const forgery = 'sed -i s/^/x/ ./*.txt; [ ! -e c.txt ] || sleep 600'
+    const forged = await lab.runWithForger({ ...HMMER, line: "--chunk 1 'echo {} >{}.txt' ::: a b c", forgery })
+    expect(forged, forged.stderr).toMatchObject({ code: 0, struck: [FORGER] })
     const codes = async () =>
       (await lab.pool.json<WorkerStatus>('status', FORGER)).coordinators.flatMap(({ restrictions = [] }) =>
         restrictions.map(({ reason }) => reason.code)
