@@ -36,12 +36,15 @@ describe.runIf(hasNetworks && process.arch === 'x64')('a lab whose volunteers ha
   it('gets what docs/lab.md shows', { timeout: TIMEOUT_MS }, async () => {
     const page = await readFile(join(ROOT, 'docs/lab.md'), 'utf8')
     await writeFile(machines.path('simulate.py'), /^```python\n(.*?)^```/ms.exec(page)?.[1] ?? '')
-    const { printed } = await followTranscript(machines, page, {
+    // The page shows the usual count. The coordinator may also run the new chunk alone, which needs no comparison.
+    const transcript = page.replace('checked: 12 of 12 chunks compared', 'checked: 1… of 12 chunks compared…')
+    const { printed } = await followTranscript(machines, transcript, {
       prompts: { lab: 'laptop' },
       placeholders: { INVITATION: 'nsinvite_\\w+', JOB: 'j-\\w+', RERUN: 'j-\\w+' }
     })
     const rerun = await pool.json<JobView>(`job describe ${printed['RERUN']}`)
     expect(rerun).toMatchObject({ state: 'COMPLETED', chunks: { done: 12 }, reuse: { chunks: 11 } })
+    expect(rerun.verification.coverage).toMatchObject({ unverified: 0 })
     expect((await pool.workers()).map(({ strikes }) => strikes)).toEqual([0, 0, 0])
   })
 
