@@ -23,13 +23,18 @@ describe.skipIf(CONTAINER_SKIP_REASON !== undefined || !HAS_ENGINE)('an engine t
   }
 
   it.each([
-    ['its directory', [link('sbin', 'chosen')], {}],
-    ['its name', [link('sbin/docker-init', '/chosen/docker-init')], {}],
-    ['the next directory', [link('sbin', 'usr/sbin'), link('usr/sbin', '/chosen')], {}],
-    ['the parent directory', [link('sbin', 'usr/sbin'), link('usr', 'chosen')], {}],
-    ['a volume beside it', [link('sbin', 'usr/sbin'), link('usr/sbin/v', '/chosen/v')], { Volumes: { '/sbin/v': {} } }]
-  ])('follows no image symlink when mounting init: %s', async (_, links, config) => {
-    expect(await run([folder('chosen'), ...links], 'find /chosen', config)).toBe('/chosen\n')
+    ['its directory', [link('sbin', 'chosen')]],
+    ['its name', [link('sbin/docker-init', '/chosen/docker-init')]],
+    ['the next directory', [link('sbin', 'usr/sbin'), link('usr/sbin', '/chosen')]],
+    ['the parent directory', [link('sbin', 'usr/sbin'), link('usr', 'chosen')]]
+  ])('follows no image symlink when mounting init: %s', async (_, links) => {
+    expect(await run([folder('chosen'), ...links], 'find /chosen')).toBe('/chosen\n')
+  })
+
+  it('is given the resolved path of a volume beside init', async () => {
+    const entries = [folder('chosen'), link('sbin', 'usr/sbin'), link('usr/sbin/v', '/chosen/v')]
+    const found = await run(entries, 'touch /sbin/v/file; find /chosen', { Volumes: { '/sbin/v': {} } })
+    expect(found).toBe('/chosen\n/chosen/v\n/chosen/v/file\n')
   })
 
   it.each([
