@@ -133,10 +133,12 @@ export class Lab {
 
 /** Runs a program honestly, with at most one pasted remedy, and then with a forger. */
 export async function expectRightChecks(lab: Lab, program: Program): Promise<void> {
-  const first = await lab.run(program)
+  // a remedy is proposed only if more than one volunteer differs, so each must take part
+  const replicas = program.hasFewChunks === true ? `--replicas ${lab.pool.names.length} ` : ''
+  const first = await lab.run(program, replicas)
   expect(first, first.stderr).toMatchObject({ code: 0, struck: [] })
   const remedy = /Next time, add: (.*)/.exec(first.job.warnings.join('\n'))?.[1] ?? ''
-  const honest = remedy === '' ? first : await lab.run(program, remedy)
+  const honest = remedy === '' ? first : await lab.run(program, replicas + remedy)
   const { chunks, verification } = honest.job
   const paid = expect.arrayContaining(program.isChaotic === true ? ['host1', 'host2'] : lab.pool.names)
   expect(honest, honest.stderr).toMatchObject({ code: 0, struck: [], paid })

@@ -6,6 +6,8 @@ export interface Program {
   readonly image: string
   /** what follows `nightshift map --image IMAGE --trust open` */
   readonly line: string
+  /** fewer than there are volunteers, so that one may get none */
+  readonly hasFewChunks?: true
   /** a shell line that makes one change which matters in the field. It runs after the command, which is in "$@" */
   readonly forgery: string
   /** the volunteers of some CPU cannot be paid, because they really get another result */
@@ -70,6 +72,7 @@ export const PROGRAMS: readonly Program[] = [
     name: 'r',
     image: 'r',
     line: '-- Rscript fit.R ::: 1 2',
+    hasFewChunks: true,
     // an effect changes its sign
     forgery: `Rscript -e 'f <- Sys.glob("*.rds"); x <- readRDS(f); x$coefficients[7, 1] <- -x$coefficients[7, 1]; saveRDS(x, f)'`
   },
@@ -77,6 +80,7 @@ export const PROGRAMS: readonly Program[] = [
     name: 'torch',
     image: 'torch',
     line: '-- python3 train.py ::: 1 2',
+    hasFewChunks: true,
     // one weight is changed
     forgery: python(
       'import torch; [f] = glob.glob("*.pt"); s = torch.load(f); s["0.weight"][3, 5] += 0.05; torch.save(s, f)'
@@ -86,6 +90,7 @@ export const PROGRAMS: readonly Program[] = [
     name: 'skimage',
     image: 'python',
     line: '-- python3 segment.py ::: 1 2',
+    hasFewChunks: true,
     // two cells are merged
     forgery: python(
       'from skimage import io; [f] = glob.glob("*.png"); m = io.imread(f); m[m == 2] = 1; io.imsave(f, m, check_contrast=False)'
@@ -95,6 +100,7 @@ export const PROGRAMS: readonly Program[] = [
     name: 'statsmodels',
     image: 'python',
     line: '-- python3 trends.py ::: 1 2',
+    hasFewChunks: true,
     // a peak moves by 200 days
     forgery: `awk -F, -v OFS=, 'NR == 6 { $2 = sprintf("%.9f", $2 + 200) } 1' trends?.csv >/tmp/t; cp /tmp/t trends?.csv`
   },
@@ -102,6 +108,7 @@ export const PROGRAMS: readonly Program[] = [
     name: 'astropy',
     image: 'python',
     line: '-- python3 smooth.py ::: 1 2',
+    hasFewChunks: true,
     // a faint source appears
     forgery: python(
       'from astropy.io import fits; [f] = glob.glob("*.fits"); d = fits.getdata(f); d[5, 5] += 6; fits.writeto(f, d, checksum=True, overwrite=True)'
@@ -111,6 +118,7 @@ export const PROGRAMS: readonly Program[] = [
     name: 'scipy',
     image: 'python',
     line: '-- python3 solve.py ::: 1 2',
+    hasFewChunks: true,
     // one unknown is off by 1 %
     forgery: python(
       'import json; [f] = glob.glob("*.json"); s = json.load(open(f)); s["x"][17] *= 1.01; json.dump(s, open(f, "w"))'
