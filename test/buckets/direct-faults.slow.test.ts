@@ -91,6 +91,8 @@ describe.runIf(canRun('minio'))('faults of a direct job', () => {
       error: { code: 'NS_E_OUTPUT_UNWRITABLE' },
       strikes: 0
     })
+    // the status can precede its write to disk, but the receipt cannot
+    await rig.api.call('GET', `/v1/computing/jobs/${id}/receipt`)
     await rig.coordinator.stop('SIGKILL')
     rig.proxy.reset()
     await rig.startCoordinator()
