@@ -23,7 +23,6 @@ import { detectIsolation, sandboxProblem } from '../../runtime/sandbox/isolation
 import { readHardware } from '../../runtime/hardware/hardware.ts'
 import { errorMessage } from '../../model/errors.ts'
 import { type Gpu, type Hardware, isLendable } from '../../model/machine.ts'
-import { deadline } from '../../util/deadline.ts'
 import { freeBytes, RESERVE_BYTES } from '../../fs/disk-reserve.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 import { HASH_FLOODING, isVulnerableToHashFlooding } from '../../util/hash-flooding.ts'
@@ -131,7 +130,6 @@ export async function checkOpenFiles(pid: number | undefined): Promise<readonly 
 
 /** Approximate minimum for a node and its apps. */
 const LOW_MEMORY_MIB = 768
-const ENGINE_TIMEOUT_MS = 10_000
 
 /** Checks the Node version, sandbox, container support and capacity. */
 export async function checkMachine(): Promise<readonly Finding[]> {
@@ -213,7 +211,7 @@ async function containers(gpus: readonly Gpu[]): Promise<readonly Finding[]> {
       )
     ]
   try {
-    const { info } = await connectEngine(socket, deadline(ENGINE_TIMEOUT_MS))
+    const { info } = await connectEngine(socket)
     return [ok('ENGINE', `${info.name} ${info.version} at ${socket}`), ...(await exposure(gpus, info))]
   } catch (error) {
     if (runsDirectly)

@@ -48,7 +48,8 @@ export interface ContainerEngine {
   readonly isOpenGvisor: (runtime: string | undefined) => boolean
 }
 
-const CONNECT_TIMEOUT_MS = 10_000
+/** Podman queries the package manager to answer `/info`, which can take over 10 s on a busy machine. */
+const CONNECT_TIMEOUT_MS = 30_000
 
 /** The fields we use from the `/info` response. */
 interface InfoResponse {
@@ -68,7 +69,7 @@ interface InfoResponse {
 }
 
 /** Connects to an engine's socket. Throws NS_E_PLATFORM if it does not respond. */
-export async function connectEngine(socket: string, signal: AbortSignal): Promise<ContainerEngine> {
+export async function connectEngine(socket: string, signal = new AbortController().signal): Promise<ContainerEngine> {
   // unset `host`, or dockerode would prefer DOCKER_HOST
   const api = new Docker({ socketPath: socket, host: undefined, protocol: 'http' })
   const within = deadline(CONNECT_TIMEOUT_MS, signal)
