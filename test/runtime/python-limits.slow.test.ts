@@ -33,6 +33,16 @@ describe('limits of a Python task', () => {
   })
   afterAll(() => executor.close())
 
+  it("lets a cached function recurse to Python's own limit, before and after V8 optimizes the interpreter", async () => {
+    const program = `import functools
+@functools.cache
+def depth(n): return 0 if n == 0 else 1 + depth(n - 1)
+for _ in range(3000):
+    assert depth(950) == 950
+    depth.cache_clear()`
+    expect((await run(executor, pythonTask(program))).outcome).toMatchObject({ ok: true })
+  })
+
   const CASES: ReadonlyArray<readonly [string, string, Parameters<typeof pythonTask>[1], object]> = [
     [
       'a runaway loop',

@@ -1,3 +1,4 @@
+import { execFileSync } from 'node:child_process'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import wabt from 'wabt'
 import { LogCapture } from '../../src/runtime/log-capture.ts'
@@ -64,6 +65,30 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
     const { outcome } = await run(executor, wasmTask(command(''), { limits: { memoryMiB: 8192 } }))
     expect(outcome).toMatchObject({ ok: true })
   })
+
+  it('recurses 60,000 calls deep, as a native program can', async () => {
+    const module = compile(`(module (memory (export "memory") 1)
+      (func $depth (param $n i32) (result i32)
+        (if (result i32) (local.get $n)
+          (then (i32.add (call $depth (i32.sub (local.get $n) (i32.const 1))) (i32.const 1)))
+          (else (i32.const 0))))
+      (func (export "_start") (drop (call $depth (i32.const 60000)))))`)
+    expect((await run(executor, wasmTask(module))).outcome).toMatchObject({ ok: true })
+  })
+
+  it.runIf(process.platform === 'linux').each([2 * MIB, 'unlimited'])(
+    'blames the app for a stack overflow when the stack limit is %s',
+    async limit => {
+      const prlimit = (...args: string[]) => execFileSync('prlimit', [`--pid=${process.pid}`, ...args]).toString()
+      const before = prlimit('--stack', '--output=SOFT', '--noheadings').trim()
+      onTestFinished(() => void prlimit(`--stack=${before}:`))
+      prlimit(`--stack=${limit}:`)
+      const limited = await createWasmExecutor({ slots: 1, isolation })
+      onTestFinished(() => limited.close())
+      const { outcome } = await run(limited, wasmTask(command('(call $loop)')))
+      expect(outcome).toMatchObject({ failureClass: 'app', code: 'EXIT_NONZERO' })
+    }
+  )
 
   it('reports a 64-bit exit code as an app failure', async () => {
     const module = compile(`(module ${WASI} "proc_exit" (func $exit (param i64)))

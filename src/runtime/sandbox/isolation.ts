@@ -11,6 +11,7 @@ import { diagnoseSandbox, NO_SANDBOX_ON_PLATFORM, type SandboxProblem } from './
 import { macSandbox } from './mac.ts'
 import { type RunnerKind, type Runtime, runtimeOf } from './runtime.ts'
 import { seccompFilter } from './seccomp.ts'
+import { stackFlags } from './stack-size.ts'
 import { cachedProbe, PROBE_TIMEOUT_MS } from './probe-cache.ts'
 
 const run = promisify(execFile)
@@ -136,7 +137,7 @@ async function inNamespaces(
       '3',
       '--',
       `${ROOT}/node`,
-      ...nodeFlags([`${ROOT}/*`]),
+      ...(await nodeFlags([`${ROOT}/*`])),
       ...(options.nodeFlags ?? []),
       ROOT + runtime.entry.slice(runtime.base.length),
       ...(options.args ?? []),
@@ -172,7 +173,7 @@ async function asProcess(options: SandboxOptions, runtime: Runtime, files: reado
   const readable = [runtime.manifest, ...files]
   const node = [
     process.execPath,
-    ...nodeFlags([...runtime.dirs.map(path => `${path}/*`), ...readable]),
+    ...(await nodeFlags([...runtime.dirs.map(path => `${path}/*`), ...readable])),
     ...(options.nodeFlags ?? []),
     runtime.entry,
     ...(options.args ?? []),
@@ -198,13 +199,14 @@ export async function diesWithParent(): Promise<readonly string[]> {
   return (await hasPdeathsig()) ? ['setpriv', ...PDEATHSIG] : []
 }
 
-function nodeFlags(readable: readonly string[]): string[] {
+async function nodeFlags(readable: readonly string[]): Promise<string[]> {
   const permission = process.allowedNodeEnvironmentFlags.has('--permission')
     ? '--permission'
     : '--experimental-permission'
   return [
     permission,
     ...readable.map(path => `--allow-fs-read=${path}`),
+    ...(await stackFlags()),
     '--disallow-code-generation-from-strings',
     '--no-warnings',
     '--no-addons'
