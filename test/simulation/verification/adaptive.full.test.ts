@@ -4,6 +4,7 @@ import { FULL } from '../../support/full.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import type { WorkerBehaviour } from '../simulated-worker.ts'
+import { runCell } from './cell.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const ADAPTIVE = { replicas: undefined }
@@ -62,6 +63,11 @@ describe('adaptive verification', () => {
       expect(network.wrong(ID)).toEqual([])
     }
   )
+
+  it.runIf(FULL)('bans an honest worker whose hardware miscomputes two checked results, and no other', () => {
+    const cell = { attack: 'lying auditor', share: 0.3, workers: 10, chunksEach: 200, proven: false } as const
+    expect(runCell(cell, 34_486)).toMatchObject({ state: 'COMPLETED', wrong: 0, honestBanned: 0, faultyBanned: 1 })
+  })
 
   it('bans a malicious worker before it is proven', () => {
     const { network, job } = run(7, { ...honest(3), liar: { taskMs: 50, lies: true } }, 100)

@@ -4,7 +4,7 @@ import { isBanned, newWorkerReputation } from '../../../src/verification/worker-
 import { proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import { SeededRandom } from '../random.ts'
-import type { WorkerBehaviour } from '../simulated-worker.ts'
+import type { SimulatedTask, WorkerBehaviour } from '../simulated-worker.ts'
 import { type Attack, Attackers, PROVEN } from './attackers.ts'
 import type { Manifest } from '../../../src/model/block.ts'
 import { checkCoverageOf } from '../../../src/coordinator/verification/pipeline/coverage.ts'
@@ -14,6 +14,8 @@ const ID = 'j-aaaaaaaaaaaaaaaa'
 const EARLIER = 'j-bbbbbbbbbbbbbbbb'
 /** Chance that an honest machine miscomputes a chunk. */
 const HARDWARE_ERROR = 1e-4
+/** The manual's number, not the source's, so that a harsher policy fails the simulation. */
+const STRIKES_TO_BAN = 2
 const SLICE_MS = 2000
 const TASK_MS = 100
 /** At this duration, batches close by age with so few audits that wrong results pass and are paid. */
@@ -52,7 +54,10 @@ export interface Outcome {
   /** the bound that the job states */
   readonly maxWrong: number
   readonly executions: number
+  /** Honest workers that are banned without two strikes for results that they miscomputed. */
   readonly honestBanned: number
+  /** Honest workers that are banned with two such strikes. No policy can tell them from attackers. */
+  readonly faultyBanned: number
   /** Units paid to attackers that never compute anything. */
   readonly paidForNothing: bigint
 }
@@ -89,10 +94,16 @@ export function runCell(cell: Cell, seed: number): Outcome {
       ...(isExpensive ? { cores, slots: 1 } : {})
     })
   const names = new Set<string>()
+  const errors: { worker: string; chunk: number; epoch: number }[] = []
+  const miscomputes = (worker: string, { chunk, epoch }: SimulatedTask): boolean => {
+    const isWrong = random.fraction() < HARDWARE_ERROR
+    if (isWrong) errors.push({ worker, chunk, epoch })
+    return isWrong
+  }
   for (let i = bad; i < workers; i++)
     add(`honest${i}`, {
       taskMs,
-      lies: () => random.fraction() < HARDWARE_ERROR,
+      lies: task => miscomputes(`honest${i}`, task),
       ...(isNoisy ? { bits: `kind ${i % 3}` } : {}),
       ...(isNoisy && 'platform' in container ? { numericClass: `kind ${i % 3}` } : {})
     })
@@ -144,6 +155,14 @@ export function runCell(cell: Cell, seed: number): Outcome {
     }
   }
   const job = network.coordinator.jobs.get(ID)
+  const struckErrors = errors.filter(error =>
+    network.coordinator.incidents.some(
+      ({ worker, chunk, epoch }) => worker === error.worker && chunk === error.chunk && epoch === error.epoch
+    )
+  )
+  const isFaulty = (name: string): boolean =>
+    struckErrors.filter(({ worker }) => worker === name).length >= STRIKES_TO_BAN
+  const bannedHonest = [...network.workers.keys()].filter(name => name.startsWith('honest') && banned(name))
   return {
     seed,
     state: job?.record.state ?? 'GONE',
@@ -151,7 +170,8 @@ export function runCell(cell: Cell, seed: number): Outcome {
     wrong: network.wrong(ID).length,
     maxWrong: (job && checkCoverageOf(job.record)?.maxWrong) ?? 0,
     executions: job?.record.executions ?? 0,
-    honestBanned: [...network.workers.keys()].filter(name => name.startsWith('honest') && banned(name)).length,
+    honestBanned: bannedHonest.filter(name => !isFaulty(name)).length,
+    faultyBanned: bannedHonest.filter(isFaulty).length,
     paidForNothing:
       attack === 'copier' || attack === 'no-reveal'
         ? [...names].reduce((sum, name) => sum + network.earned(name), 0n)

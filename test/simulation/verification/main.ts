@@ -83,6 +83,9 @@ for (const workers of pools) {
     }
 }
 console.log(`\n${runs.length} runs in ${((performance.now() - startedAt) / 1000).toFixed(0)} s`)
+console.log(
+  `honest workers banned for two hardware errors: ${runs.reduce((sum, run) => sum + run.outcome.faultyBanned, 0)}`
+)
 for (const { target, worst, passed } of judge(runs)) {
   console.log(`${passed ? 'PASS' : 'FAIL'}  ${target}\n      worst: ${worst}`)
   if (!passed) process.exitCode = 1

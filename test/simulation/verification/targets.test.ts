@@ -10,6 +10,7 @@ const OUTCOME = {
   maxWrong: 50,
   executions: 6000,
   honestBanned: 0,
+  faultyBanned: 0,
   paidForNothing: 0n
 }
 

@@ -59,7 +59,7 @@ const TARGETS: readonly Target[] = [
     show: times
   },
   {
-    name: 'honest workers banned, with one hardware error in 10,000 chunks: none',
+    name: 'honest workers banned without two strikes for hardware errors: none',
     of: () => true,
     figure: ({ outcome }) => outcome.honestBanned,
     max: 0,
