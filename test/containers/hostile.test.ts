@@ -1,4 +1,5 @@
 import { execFileSync, spawnSync } from 'node:child_process'
+import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, statfsSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -149,11 +150,12 @@ describe.skipIf(CONTAINER_SKIP_REASON !== undefined)('hostile apps', () => {
 
   it('background processes are killed before results are read', async () => {
     const busy = 'for i in $(seq 60); do while true; do :; done > /dev/null 2>&1 & done; echo x > /results/x'
-    const preexisting = new Set(shells())
+    // other test files run apps on this host at the same time
+    const entrypoint = `${randomUUID()}.sh`
     const running: number[] = []
-    const collect = (): Promise<void> =>
-      Promise.resolve(void running.push(shells().filter(pid => !preexisting.has(pid)).length))
-    for (let run = 0; run < 2; run++) expect((await rig.run(image, busy, { collect })).outcome.ok).toBe(true)
+    const collect = (): Promise<void> => Promise.resolve(void running.push(shellsOf(entrypoint).length))
+    const options = { entrypoint, bundle: { [entrypoint]: busy }, collect }
+    for (let run = 0; run < 2; run++) expect((await rig.run(image, busy, options)).outcome.ok).toBe(true)
     expect(running).toEqual([0, 0])
   })
 
@@ -172,11 +174,11 @@ describe.skipIf(CONTAINER_SKIP_REASON !== undefined)('hostile apps', () => {
   })
 })
 
-/** PIDs of app shells on this host. */
-function shells(): readonly string[] {
+/** PIDs of the shells on this host that run an app's script. */
+function shellsOf(entrypoint: string): readonly string[] {
   return readdirSync('/proc').filter(pid => {
     try {
-      return /^\d+$/.test(pid) && readFileSync(`/proc/${pid}/cmdline`, 'utf8').startsWith('sh\0/app/main.sh')
+      return /^\d+$/.test(pid) && readFileSync(`/proc/${pid}/cmdline`, 'utf8').startsWith(`sh\0/app/${entrypoint}`)
     } catch {
       return false
     }
