@@ -18,7 +18,7 @@ import { checkReceiptFile, compareOutputs } from '../sdk/receipts/check.ts'
 import { exportWorkerReceipt } from '../node/receipt-export.ts'
 import { TERMINAL } from './terminal.ts'
 import type { JobRecipe } from '../coordinator/io/job-receipt.ts'
-import { REVISED_SETTINGS } from '../model/job.ts'
+import { REVISED_SETTINGS } from '../model/job-settings.ts'
 import { changeText, settingText } from '../model/job-history.ts'
 
 const VERIFY_HELP = `

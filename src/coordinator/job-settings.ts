@@ -1,13 +1,8 @@
 import { formatByc, isEnough, MAX_UNITS, parseByc } from '../model/bytechip.ts'
 import { NightshiftError } from '../model/errors.ts'
-import {
-  type JobSettings,
-  type JobSpec,
-  MAX_DISTRUSTED_WORKERS,
-  REVISED_SETTINGS,
-  type Revision
-} from '../model/job.ts'
-import { CHANGEABLE_SETTINGS, type SettingChange, settingText } from '../model/job-history.ts'
+import type { JobSettings, JobSpec, Revision } from '../model/job.ts'
+import { type SettingChange, settingText } from '../model/job-history.ts'
+import { CHANGEABLE_SETTINGS, MAX_DISTRUSTED_WORKERS, REVISED_SETTINGS } from '../model/job-settings.ts'
 import { LIMITS } from '../model/limits.ts'
 import { jobEnded } from '../model/states.ts'
 import { committedFunds, returnExcessFunds } from './billing/funds.ts'

@@ -54,20 +54,3 @@ export function parseByc(text: string): bigint {
 export function unitsOf(byc: number): bigint {
   return parseByc(byc.toFixed(9))
 }
-
-/** Settings that determine a job's cost and confidence, by CLI option name. */
-export const MONEY_SETTINGS = ['budget', 'maxPrice', 'replicas', 'confidence', 'estimate'] as const
-
-/**
- * Allowlist of settings unrelated to price. A denylist would not work: the API accepts many spellings, and a nested
- * `config`.
- */
-const NON_BILLING_SETTINGS = new Set([
-  ...['taskTimeout', 'jobTimeout', 'retries', 'maxTaskRetries', 'isTestJob', 'trust', 'isolation'],
-  ...['allowWasm', 'allowPartial', 'priority', 'parallel']
-])
-
-/** The settings that a job may inherit from another user's template or job. */
-export function withoutMoney(config: Readonly<Record<string, unknown>>): Record<string, unknown> {
-  return Object.fromEntries(Object.entries(config).filter(([key]) => NON_BILLING_SETTINGS.has(key)))
-}

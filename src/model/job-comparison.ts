@@ -4,9 +4,10 @@ import { rulesForChunks, runsCommands, STDERR } from './command-results.ts'
 import { type CompareRule, type CompareRules, type CompareSettings, DEFAULT_TOLERANCE } from './comparison.ts'
 import { NightshiftError } from './errors.ts'
 import type { JobSpec } from './job.ts'
+import { settingsWith } from './job-settings.ts'
 
 /** The settings of a job that override its app's manifest. */
-export const COMPARISON_SETTINGS = ['tolerance', 'compare', 'determinism'] as const
+export const COMPARISON_SETTINGS = settingsWith('comparison')
 
 export type ComparedSpec = Pick<JobSpec, 'app' | 'ignoresStderr'> & {
   readonly config: Pick<JobSpec['config'], (typeof COMPARISON_SETTINGS)[number]>

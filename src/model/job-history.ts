@@ -26,22 +26,6 @@ export function pausedReason(id: string): Reason {
   return reason('JOB_PAUSED', `the job is paused; "nightshift job resume ${id}" continues it`)
 }
 
-/** The settings that `job update` and `job retry` can change. */
-export const CHANGEABLE_SETTINGS = [
-  'budget',
-  'maxPrice',
-  'taskTimeout',
-  'jobTimeout',
-  'retries',
-  'priority',
-  'memoryMiB',
-  'allowPartial',
-  'tolerance',
-  'compare',
-  'determinism',
-  'distrust'
-] as const
-
 export function settingText(value: string | number | boolean | object): string {
   return typeof value === 'object' ? JSON.stringify(value) : String(value)
 }

@@ -1,86 +1,20 @@
 import { type Static, Type } from '@sinclair/typebox'
-import { type Block, type DataLocation, DataLocationSchema, JobParams, TRUST_LEVELS } from './block.ts'
-import { BYC_PATTERN } from './bytechip.ts'
-import { Choice, closed, type FileRef, FileRefSchema } from './files.ts'
+import { type Block, type DataLocation, DataLocationSchema, JobParams } from './block.ts'
+import { closed, type FileRef, FileRefSchema } from './files.ts'
 import { LIMITS } from './limits.ts'
 import type { Image } from './machine.ts'
 import type { Reason } from './reasons.ts'
 import type { BlobRef } from './services.ts'
 import type { JobState } from './states.ts'
 import type { LostTime } from './lost-time.ts'
-import type { CHANGEABLE_SETTINGS, HistoryEntry } from './job-history.ts'
+import type { HistoryEntry } from './job-history.ts'
+import { type CHANGEABLE_SETTINGS, type JobConfig, JobConfigSchema, type REVISED_SETTINGS } from './job-settings.ts'
 import type { ReuseView } from './reuse.ts'
 import type { DirectView } from './direct.ts'
 import type { Coverage } from './coverage.ts'
-import { type AcceptedDifference, CompareRulesSchema, type Dispute, Tolerance } from './comparison.ts'
-
-/** The kinds of determinism that need no script of the app, so that a job can choose among them. */
-export const JOB_DETERMINISMS = ['bitwise', 'class', 'fuzzy'] as const
-export const MAX_DISTRUSTED_WORKERS = 64
-
-/** A job's limits and options. Times are in seconds, amounts are decimal ByteChip strings. */
-const JobConfigSchema = Type.Object(
-  {
-    taskTimeout: Type.Number({ exclusiveMinimum: 0, maximum: 86_400, default: 300 }),
-    /** 0 means none */
-    jobTimeout: Type.Number({ minimum: 0, maximum: 31_536_000, default: 0 }),
-    /** memory limit of one run; default: the app's `min_memory`, and at least 512 */
-    memoryMiB: Type.Optional(Type.Integer({ minimum: 512, maximum: 4_194_304 })),
-    /** extra attempts a chunk may cost beyond its replicas */
-    retries: Type.Integer({ minimum: 0, maximum: 100, default: 5 }),
-    /** independent results that must agree; by default it follows from `confidence` and the workers' reputation */
-    replicas: Type.Optional(Type.Integer({ minimum: 1, maximum: 7 })),
-    /** minimum percentage of correct results; a higher one needs more runs */
-    confidence: Type.Number({ minimum: 50, maximum: 99.999, default: 99 }),
-    /** selects the built-in comparator, and overrides the tolerances in the app's manifest */
-    tolerance: Type.Optional(Tolerance),
-    /** rules that are added to those of the app's manifest; they select `fuzzy` unless `determinism` is set */
-    compare: Type.Optional(CompareRulesSchema),
-    /** overrides that of the app's manifest */
-    determinism: Type.Optional(Choice(JOB_DETERMINISMS)),
-    /** workers that get no chunks, and whose results are computed again; names and short ids become peer ids */
-    distrust: Type.Optional(
-      Type.Array(Type.String({ minLength: 1, maxLength: 128 }), { maxItems: MAX_DISTRUSTED_WORKERS })
-    ),
-    /** who may get chunks: anyone; established or allowlisted workers; allowlisted workers; this coordinator only */
-    trust: Choice(TRUST_LEVELS, { default: 'open' }),
-    /** blocks on a stock python image may run in python-wasm */
-    allowWasm: Type.Boolean({ default: false }),
-    /** deliver what succeeded when some chunks failed */
-    allowPartial: Type.Boolean({ default: false }),
-    /** leave the data in its buckets; default: only if the input does not fit on the coordinator's disk */
-    direct: Type.Optional(Type.Boolean()),
-    /** maximum total cost; unused funds are refunded */
-    budget: Type.Optional(Type.String({ pattern: BYC_PATTERN.source })),
-    /** maximum cost of one chunk */
-    maxPrice: Type.Optional(Type.String({ pattern: BYC_PATTERN.source })),
-    /** expected chunk duration, used for the first prices; default 1 s */
-    estimate: Type.Optional(Type.Number({ exclusiveMinimum: 0, maximum: 86_400 })),
-    /** among one user's jobs, higher runs first and the others keep a tenth of the time; default 0 */
-    priority: Type.Optional(Type.Integer({ minimum: -100, maximum: 100 })),
-    /** fixes `CHUNK_SEED`; default: that of the reused job, or a random one */
-    seed: Type.Optional(Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER })),
-    /** maximum chunks in flight; default: unlimited */
-    parallel: Type.Optional(Type.Integer({ minimum: 1, maximum: 1_000_000 })),
-    /** weakest isolation a worker may run this job's app with */
-    isolation: Choice(['container', 'namespaces', 'process'], { default: 'process' }),
-    isTestJob: Type.Boolean({ default: false })
-  },
-  closed
-)
-type JobConfig = Static<typeof JobConfigSchema>
+import type { AcceptedDifference, Dispute } from './comparison.ts'
 
 export type JobSettings = Partial<Pick<JobConfig, (typeof CHANGEABLE_SETTINGS)[number]>>
-
-/** The changeable settings that decide which results a job has. Its receipt lists their earlier values. */
-export const REVISED_SETTINGS = [
-  'taskTimeout',
-  'memoryMiB',
-  'allowPartial',
-  'tolerance',
-  'compare',
-  'determinism'
-] as const
 
 /** Settings that a job had until a user changed them. */
 export interface Revision extends Pick<JobConfig, (typeof REVISED_SETTINGS)[number]> {

@@ -3,7 +3,7 @@ import { BYC_PATTERN } from './bytechip.ts'
 import { Choice, closed } from './files.ts'
 import { LIMITS } from './limits.ts'
 import { CompareRulesSchema, Tolerance } from './comparison.ts'
-import { JOB_DETERMINISMS } from './job.ts'
+import { JOB_DETERMINISMS } from './job-settings.ts'
 
 const Texts = (description: string) => Type.Optional(Type.Array(Type.String(), { description }))
 const Flag = (description: string) => Type.Optional(Type.Boolean({ description }))

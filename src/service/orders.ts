@@ -33,7 +33,7 @@ import { ORDERS } from './tables.ts'
 import type { Templates } from './templates.ts'
 import type { Uploads } from './uploads.ts'
 import { pick } from '../util/pick.ts'
-import { CHANGEABLE_SETTINGS } from '../model/job-history.ts'
+import { CHANGEABLE_SETTINGS } from '../model/job-settings.ts'
 import { reusedJobId, withReusedJob } from './reuse.ts'
 import { COMPARISON_SETTINGS } from '../model/job-comparison.ts'
 

@@ -1,7 +1,7 @@
 import { normaliseTemplate } from '../data/blocks/template.ts'
 import type { JsonObject } from '../data/blocks/json-file.ts'
 import type { DataLocation, Template } from '../model/block.ts'
-import { withoutMoney } from '../model/bytechip.ts'
+import { withoutMoney } from '../model/job-settings.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { LIMITS } from '../model/limits.ts'
 import type { Clock, Store } from '../model/services.ts'

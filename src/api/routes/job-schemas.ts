@@ -8,7 +8,7 @@ import { JOB_ID_PATTERN } from '../../model/task.ts'
 import type { Order, OrderChange, OrderedJob } from '../../service/stored-order.ts'
 import { Time, timeOf } from './common-schemas.ts'
 import { pick } from '../../util/pick.ts'
-import { CHANGEABLE_SETTINGS } from '../../model/job-history.ts'
+import { CHANGEABLE_SETTINGS } from '../../model/job-settings.ts'
 
 /** ByteNite's name for each job state. */
 const STATES: Readonly<Record<string, string>> = {

@@ -1,8 +1,11 @@
 import { Value } from '@sinclair/typebox/value'
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import { type CompareRules, CompareRulesSchema } from '../../model/comparison.ts'
-import { JOB_DETERMINISMS } from '../../model/job.ts'
-import { numberIn, repeatable } from '../options.ts'
+import { type FlagSetting, JOB_DETERMINISMS } from '../../model/job-settings.ts'
+import { settingOption } from './setting-options.ts'
+
+/** The settings whose options `withComparisonOptions` adds. */
+export const COMPARISON_OPTIONS: readonly FlagSetting[] = ['tolerance', 'compare', 'determinism', 'distrust']
 
 /** Adds the options that say how results are compared, and whose are not wanted. */
 export function withComparisonOptions(command: Command, determinisms: readonly string[] = JOB_DETERMINISMS): Command {
@@ -10,7 +13,7 @@ export function withComparisonOptions(command: Command, determinisms: readonly s
     '--compare-through <glob=command>',
     'compare what this command prints for the file {}, repeatable'
   )
-  const determinism = new Option('--determinism <kind>', 'how far honest results agree').choices(determinisms)
+  const determinism = settingOption('determinism').choices(determinisms)
   const parseChoice = determinism.parseArg
   determinism.argParser((kind: string, before: unknown) => {
     if (kind !== 'self-checked') return parseChoice?.(kind, before)
@@ -19,11 +22,11 @@ export function withComparisonOptions(command: Command, determinisms: readonly s
   // both options fill the same rules
   through.attributeName = () => 'compare'
   return command
-    .option('--tolerance <x>', 'compare results by content; numbers may differ by this share', numberIn(0, 1))
-    .option('--compare <json>', 'compare by content, with these rules, like {"*.csv": {"relative": 1e-9}}', withRules)
+    .addOption(settingOption('tolerance'))
+    .addOption(settingOption('compare').argParser(withRules))
     .addOption(through.argParser(withThroughRule))
     .addOption(determinism)
-    .option('--distrust <worker>', 'use no result of this worker, also no earlier one; repeatable', repeatable)
+    .addOption(settingOption('distrust'))
 }
 
 function withRules(text: string, before: CompareRules = {}): CompareRules {

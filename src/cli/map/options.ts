@@ -2,7 +2,7 @@ import { type Command, Option } from 'commander'
 import { LOCALHOST_MODES, SHARING_MODES } from '../../model/command.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { numberIn, repeatable, integerInRange } from '../options.ts'
-import { byteChips } from '../job/job-options.ts'
+import { byteChips } from '../job/setting-options.ts'
 import type { CommandOptions } from '../output.ts'
 import type { Halt } from '../../commands/client/types.ts'
 import {

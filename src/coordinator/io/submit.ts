@@ -13,9 +13,9 @@ import {
   type EngineChoice,
   type JobSettings,
   type JobSpec,
-  REVISED_SETTINGS,
   type Submission
 } from '../../model/job.ts'
+import { REVISED_SETTINGS } from '../../model/job-settings.ts'
 import { newJobId } from '../../model/task.ts'
 import { hex } from '../../util/hex.ts'
 import { compacted } from '../../util/json-memory.ts'

@@ -8,7 +8,7 @@ import { resetChunk } from '../scheduling/attempts.ts'
 import { RESULTS } from '../tables.ts'
 import type { Turn } from '../turn.ts'
 import { countCoverage } from '../verification/pipeline/coverage.ts'
-import { MAX_DISTRUSTED_WORKERS } from '../../model/job.ts'
+import { MAX_DISTRUSTED_WORKERS } from '../../model/job-settings.ts'
 import type { CoordinatorState } from '../state.ts'
 import { countReused, uncountAllReused } from '../job-counts.ts'
 

@@ -1,7 +1,7 @@
 import { join } from 'node:path'
 import { isRemote } from '../../model/address.ts'
 import { type Template, TemplateSchema } from '../../model/block.ts'
-import { withoutMoney } from '../../model/bytechip.ts'
+import { withoutMoney } from '../../model/job-settings.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { isObject } from '../../util/json.ts'
 import { describeErrors } from '../../util/schema-errors.ts'

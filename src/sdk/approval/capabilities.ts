@@ -15,7 +15,7 @@ import {
   type Template,
   type SourceFile
 } from '../../model/block.ts'
-import { withoutMoney } from '../../model/bytechip.ts'
+import { withoutMoney } from '../../model/job-settings.ts'
 import { asNightshiftError } from '../../model/errors.ts'
 import { choosePlatform } from '../../runtime/platform-choice.ts'
 import type { ApiClient } from '../client/api-client.ts'

@@ -13,7 +13,7 @@ import { chunkTaskId, JOB_ID_PATTERN } from '../../model/ids.ts'
 import { LIST_BUDGET_BYTES } from './response-budget.ts'
 import type { ApiClient } from './api-client.ts'
 import type { JobInput, PlanInput } from '../../api/routes/job-schemas.ts'
-import { CHANGEABLE_SETTINGS } from '../../model/job-history.ts'
+import { CHANGEABLE_SETTINGS } from '../../model/job-settings.ts'
 import type { PartialResult } from '../../model/partial-result.ts'
 
 export const LIST_PAGE_SIZE = 500

@@ -1,7 +1,7 @@
-import type { JobSettings } from '../../model/job.ts'
+import type { FlagSetting, JobConfig } from '../../model/job-settings.ts'
 
 /** What a job is and how it runs. */
-export interface JobOptions extends Pick<JobSettings, 'compare' | 'determinism' | 'distrust'> {
+export interface JobOptions extends Readonly<Partial<Pick<JobConfig, Exclude<FlagSetting, 'memoryMiB'>>>> {
   readonly app?: string
   readonly partitioner?: string
   readonly assembler?: string
@@ -11,7 +11,6 @@ export interface JobOptions extends Pick<JobSettings, 'compare' | 'determinism' 
   readonly after?: readonly string[]
   /** the job whose results are taken over */
   readonly reuse?: string
-  readonly seed?: number
   readonly hidden?: boolean
   /** the stored secret for an input or output URL */
   readonly secret?: string
@@ -24,21 +23,6 @@ export interface JobOptions extends Pick<JobSettings, 'compare' | 'determinism' 
   readonly runsHere?: boolean
   readonly param?: readonly string[]
   readonly name?: string
-  readonly replicas?: number
-  readonly confidence?: number
-  readonly tolerance?: number
-  readonly trust?: string
-  readonly retries?: number
-  readonly taskTimeout?: number
-  readonly jobTimeout?: number
   /** MiB */
   readonly memory?: number
-  readonly budget?: string
-  readonly maxPrice?: string
-  readonly estimate?: number
-  readonly priority?: number
-  readonly allowWasm?: boolean
-  readonly allowPartial?: boolean
-  /** leave the data in its buckets */
-  readonly direct?: boolean
 }

@@ -17,7 +17,6 @@ import {
 } from '../../data/blocks/request-defaults.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
 import type { BlockKind, DataLocation, Template } from '../../model/block.ts'
-import { MONEY_SETTINGS } from '../../model/bytechip.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { addressOf, isRemote, locationOf } from '../../model/address.ts'
 import { buildJob } from './build-job.ts'
@@ -30,7 +29,8 @@ import { blockCapabilities, templateCapabilities } from '../approval/capabilitie
 import { uploadBlock } from '../client/uploads.ts'
 import { refersToBlockDir } from './block-name.ts'
 import { localPathsOf } from './local-paths.ts'
-import { COMPARISON_SETTINGS } from '../../model/job-comparison.ts'
+import { FLAG_SETTINGS, type JobConfig, settingsWith } from '../../model/job-settings.ts'
+import { pick } from '../../util/pick.ts'
 
 /** A job that was read and validated locally, but not uploaded yet. */
 export interface PreparedJob {
@@ -147,8 +147,12 @@ export async function blockOrTag(frontend: Frontend, name: string, kind: BlockKi
   return name
 }
 
-/** Job settings that a template may set. A template inside an app directory has no spending settings. */
-const SETTINGS = ['taskTimeout', 'jobTimeout', 'retries', 'trust', ...MONEY_SETTINGS] as const
+/** A template inside an app directory has none of these that raise the cost. */
+const TEMPLATED = settingsWith('templated')
+
+function typedSettings(options: JobOptions): Partial<JobConfig> {
+  return pick({ ...options, memoryMiB: options.memory }, FLAG_SETTINGS)
+}
 
 function typedParams({ param = [] }: JobOptions): BlockParams {
   return mergeParams({ partitioner: {}, app: {}, assembler: {} }, param)
@@ -159,12 +163,12 @@ function templateDefaults(template: Template | undefined, options: JobOptions): 
   const typed: RequestFields = {
     ...pick(options, ['name', 'partitioner', 'assembler']),
     params: typedParams(options),
-    config: pick(options, SETTINGS)
+    config: typedSettings(options)
   }
   const applicable: RequestFields = {
-    ...pick(template ?? {}, ['partitioner', 'assembler', 'params']),
+    ...(template && pick(template, ['partitioner', 'assembler', 'params'])),
     name: options.template === undefined ? undefined : template?.id,
-    config: pick(template?.config ?? {}, [...SETTINGS, 'isTestJob', 'isolation']),
+    config: pick<Partial<JobConfig>, keyof JobConfig>(template?.config ?? {}, TEMPLATED),
     dataSource: options.input === undefined ? remote(template?.dataSource) : undefined,
     dataDestination: options.out === undefined ? remote(template?.dataDestination) : undefined
   }
@@ -201,7 +205,7 @@ function templateLine(defaults: RequestDefaults, options: JobOptions, file: stri
     ...(isUsed('assembler') ? [`joined by ${defaults.assembler}`] : []),
     ...settings('assembler'),
     ...settings('app').map(text => `app: ${text}`),
-    ...Object.entries(pick(defaults.config, SETTINGS)).map(([name, value]) => `${name} ${String(value)}`)
+    ...Object.entries(pick(defaults.config, FLAG_SETTINGS)).map(([name, value]) => `${name} ${String(value)}`)
   ]
   return parts.length === 0 ? undefined : `${parts.join(', ')}: from ${file}`
 }
@@ -234,20 +238,7 @@ export async function uploadJob(
     reuse: options.reuse,
     dataSource,
     dataDestination,
-    config: {
-      ...defaults.config,
-      ...(options.memory === undefined ? {} : { memoryMiB: options.memory }),
-      ...pick(options, [
-        ...SETTINGS,
-        ...COMPARISON_SETTINGS,
-        'distrust',
-        'priority',
-        'allowWasm',
-        'allowPartial',
-        'direct',
-        'seed'
-      ])
-    }
+    config: { ...defaults.config, ...typedSettings(options) }
   }
   return await buildJob(client, local, {
     frontend,
@@ -288,10 +279,6 @@ function nameOf({ app, options }: PreparedJob): string {
   // The name appears in shared receipts, so drop the URL's credentials and signature.
   const url = /^https?:\/\//.test(input) && URL.canParse(input) ? new URL(input) : undefined
   return `${appName} on ${basename(url === undefined ? input : url.host + url.pathname)}`
-}
-
-function pick(from: object, keys: readonly string[]): Record<string, unknown> {
-  return Object.fromEntries(Object.entries(from).filter(([key, value]) => keys.includes(key) && value !== undefined))
 }
 
 /** Returns an app reference for the coordinator: a tag unchanged, or a directory's hash after uploading it. */

@@ -98,7 +98,7 @@ describe('a job whose app has a template', () => {
     const dir = await app()
     await writeFile(join(dir, 'template.json'), JSON.stringify({ ...TEMPLATE, config: { trust: 'private' } }))
     const client = { hasContent: async () => true, post: async () => ({ hash: '' }) } as unknown as Nightshift
-    const sent = async (trust?: string) =>
+    const sent = async (trust?: 'open') =>
       (await uploadJob(TERMINAL, client, await prepareJob(TERMINAL, { app: dir, trust }), new AbortController().signal))
         .config
     expect(await sent()).toEqual({ trust: 'private' })

@@ -1,6 +1,6 @@
 import { addressOf, locationOf } from '../../../model/address.ts'
 import type { DataLocation } from '../../../model/block.ts'
-import { withoutMoney } from '../../../model/bytechip.ts'
+import type { SettingWith } from '../../../model/job-settings.ts'
 import type { SentFile } from '../../connection.ts'
 import type { ListedJob, JsonSchema } from '../../data.ts'
 import { quotedForPasting } from '../../parts/command.tsx'
@@ -63,8 +63,27 @@ export function draftOf(job: ListedJob, userId: string | undefined): Draft {
     params: { partitioner: params.partitioner, app: params.app, assembler: params.assembler },
     config,
     ...dataSourceFields(dataSource),
-    ...(isOwn ? {} : { secret: '', template: '', config: withoutMoney(config) })
+    ...(isOwn ? {} : { secret: '', template: '', config: inheritedFrom(config) })
   }
+}
+
+/** The compiler keeps this equal to the model's list, whose schemas would add half a megabyte to the page. */
+const INHERITABLE: Readonly<Record<SettingWith<'inheritable'> | 'maxTaskRetries', true>> = {
+  taskTimeout: true,
+  jobTimeout: true,
+  retries: true,
+  maxTaskRetries: true,
+  priority: true,
+  allowPartial: true,
+  trust: true,
+  allowWasm: true,
+  parallel: true,
+  isolation: true,
+  isTestJob: true
+}
+
+function inheritedFrom(config: Readonly<Record<string, unknown>>): Record<string, unknown> {
+  return Object.fromEntries(Object.entries(config).filter(([name]) => Object.hasOwn(INHERITABLE, name)))
 }
 
 /** The URL and secret id of a remote data source. */
