@@ -3,7 +3,8 @@ import { THROUGH_COMMANDS } from '../../src/model/through-commands.ts'
 const INTRODUCTION = `# Commands for other formats
 
 A rule's [\`through\`](comparing.md#other-formats) prints a file in a form that the comparator reads. Each of these commands is
-tested on a file from the format's usual library: it accepts rounding and another date, and shows one changed value.
+tested on a file from the format's usual library: it accepts rounding and another date, shows a change to each kind
+of content, and fails on a damaged file.
 
 The tool must be in the app's image. A job that meets such a file proposes the commands of its format, joined by \`||\`.`
 

@@ -14,14 +14,24 @@ export const LINE_FILTERS = {
   dates: /\b(date|time|elapsed|created)|[0-9]:[0-9]{2}:[0-9]{2}/i
 } as const
 
+/** More lines with a date are data, not a header. */
+export const MAX_DATED_LINES = 8
+
 const python = (modules: string, code: string): string => `python3 -c 'import sys,${modules};${code}' {}`
 const arrays = (modules: string, values: string): string =>
   python(`numpy,${modules}`, `f=sys.argv[1];numpy.savez(sys.stdout.buffer,${values})`)
-const json = (modules: string, code: string): string =>
+/**
+ * Prints `d`. It fails on a value of an unknown type, whose text could leave out its content.
+ * @param types converts the format's own types of `x`, as in "A if B else "
+ */
+const json = (modules: string, code: string, types = ''): string =>
   python(
     `json,${modules}`,
-    `${code};print(json.dumps(d,default=lambda x:x.tolist() if hasattr(x,"tolist") else str(x)))`
+    `${code};print(json.dumps(d,default=lambda x:${types}x.tolist() if hasattr(x,"tolist") else ` +
+      '[x.real,x.imag] if type(x)is complex else x.decode("latin1")))'
   )
+/** A pipe has only the status of its last program, so the first one also runs alone. */
+const piped = (first: string, filter: string): string => `${first} >/dev/null && ${first} | ${filter}`
 
 // Without -a, grep stops printing at the first byte that is not text. With -l, ncdump wraps no lines by their length.
 export const THROUGH_COMMANDS = {
@@ -31,9 +41,12 @@ export const THROUGH_COMMANDS = {
     commands: {
       h5dump: 'h5dump -y -w 1 -m %.17e {}',
       h5py: json(
-        'h5py',
-        'f=h5py.File(sys.argv[1]);d=[dict(f.attrs)];' +
-          'f.visititems(lambda k,v:d.append({k:[dict(v.attrs),hasattr(v,"shape") and v[()]]}))'
+        'h5py as h',
+        'f=h.File(sys.argv[1]);d=[dict(f.attrs)];' +
+          'links=lambda g:[[k,vars(g.get(k,getlink=True))] for k in g];d+=links(f);' +
+          'f.visititems(lambda k,v:d.append({k:[dict(v.attrs),' +
+          'links(v) if type(v)is h.Group else v[()] if type(v)is h.Dataset else str(v.dtype)]}))',
+        'f[x].name if type(x)is h.Reference else str(x) if type(x)is h.Empty else '
       )
     }
   },
@@ -41,8 +54,16 @@ export const THROUGH_COMMANDS = {
     title: 'NetCDF',
     omits: 'the history, and with netCDF4 all global attributes',
     commands: {
-      ncdump: "ncdump -l 100000000 -p 9,17 {} | grep -avE '^\\s+(:history = |\\s\\s\"[A-Z][a-z]{2} [A-Z][a-z]{2} )'",
-      netCDF4: json('netCDF4', 'd={k:[vars(v),v[:]] for k,v in netCDF4.Dataset(sys.argv[1]).variables.items()}')
+      // only attributes are indented with tabs
+      ncdump: piped(
+        'ncdump -l 100000000 -p 9,17 {}',
+        "grep -avE '^ *[[:cntrl:]]+(:history = |\"[A-Z][a-z]{2} [A-Z][a-z]{2} )'"
+      ),
+      netCDF4: json(
+        'netCDF4',
+        'walk=lambda g:{**{k:[vars(v),v.dimensions,v[:]] for k,v in g.variables.items()},' +
+          '**{k:[vars(v),walk(v)] for k,v in g.groups.items()}};d=walk(netCDF4.Dataset(sys.argv[1]))'
+      )
     }
   },
   fits: {
@@ -63,14 +84,22 @@ export const THROUGH_COMMANDS = {
       Rscript:
         'Rscript -e \'f=function(x,n){if(is.double(x))writeLines(sprintf("%s: %.16e",n,unclass(x)))' +
         'else if(is.list(x))for(i in seq_along(unclass(x)))f(.subset2(x,i),c(names(x)[i],n)[1])' +
-        'else if(!isS4(x))dput(x);a=attributes(x);for(k in names(a))f(a[[k]],k)};' +
+        'else if(typeof(x)!="S4")dput(if(isS4(x)&&is.atomic(x))`attributes<-`(asS4(x,F,F),NULL)else x);a=attributes(x);dput(list(if(is.list(x))length(unclass(x)),names(a)));' +
+        'for(k in names(a))f(a[[k]],k)};' +
         'f(readRDS(commandArgs(TRUE)),"x")\' {}'
     }
   },
   matlab: {
     title: 'MATLAB',
     omits: 'the header',
-    commands: { scipy: json('scipy.io', 'd=scipy.io.loadmat(sys.argv[1],simplify_cells=True);del d["__header__"]') }
+    commands: {
+      scipy: json(
+        'scipy.io',
+        'd=scipy.io.loadmat(sys.argv[1],simplify_cells=True);del d["__header__"]',
+        '[x.shape,x.tocoo().row,x.tocoo().col,x.tocoo().data] if hasattr(x,"tocoo") else ' +
+          'vars(x) if hasattr(x,"_fieldnames") else '
+      )
+    }
   },
   nifti: {
     title: 'NIfTI',
@@ -80,25 +109,31 @@ export const THROUGH_COMMANDS = {
   tiff: {
     title: 'TIFF with floats or several pages',
     omits: 'the tags',
-    commands: { tifffile: arrays('tifffile', '*[s.asarray() for s in tifffile.TiffFile(f).series]') }
+    commands: { tifffile: arrays('tifffile', '*[l.asarray() for s in tifffile.TiffFile(f).series for l in s.levels]') }
   },
   xlsx: {
     title: 'xlsx',
-    omits: 'the dates of the workbook, and with openpyxl its formats and charts',
+    omits: 'the dates of the workbook, and with openpyxl all but the formulas and values of cells',
     commands: {
       openpyxl: python(
         'openpyxl',
-        '[print(s.title,*r,sep="\\t") for s in openpyxl.load_workbook(sys.argv[1]) for r in s.values]'
+        'print(*["\\t".join([s.title,*[repr(getattr(c,"text",c)) for c in r]]) for stored in(False,True) ' +
+          'for s in openpyxl.load_workbook(sys.argv[1],data_only=stored) for r in s.values],sep="\\n")'
       ),
       unzip: "unzip -p {} 'xl/*'"
     }
   },
   sqlite: {
     title: 'SQLite',
-    omits: '',
+    omits: 'the pragmas, and text after a null byte',
+    // A database in WAL mode opens in a read-only directory only as immutable. A dump with errors ends in ROLLBACK.
     commands: {
-      sqlite3: 'sqlite3 -readonly {} .dump',
-      python3: python('sqlite3', 'print(*sqlite3.connect(sys.argv[1]).iterdump(),sep="\\n")')
+      sqlite3: "sqlite3 'file:/dev/stdin?immutable=1' .dump <{} | awk '{print;last=$0}END{exit last!=\"COMMIT;\"}'",
+      python3: python(
+        'sqlite3,pathlib',
+        'f=pathlib.Path(sys.argv[1]).absolute().as_uri();' +
+          'print(*sqlite3.connect(f+"?immutable=1",uri=True).iterdump(),sep="\\n")'
+      )
     }
   },
   pdf: {
@@ -117,7 +152,7 @@ export const THROUGH_COMMANDS = {
   'vcf.gz': {
     title: 'Compressed VCF',
     omits: 'the lines that start with ##',
-    commands: { gzip: `gzip -dc {} | grep -av '${LINE_FILTERS.vcf.source}'` }
+    commands: { gzip: piped('gzip -dc {}', `grep -av '${LINE_FILTERS.vcf.source}'`) }
   },
   comments: {
     title: 'Text with comments',
@@ -126,8 +161,10 @@ export const THROUGH_COMMANDS = {
   },
   dates: {
     title: 'Text with a dated line',
-    omits: 'the lines that match',
-    commands: { grep: `grep -aviE '${LINE_FILTERS.dates.source}' {}` }
+    omits: `the lines that match, and fails if there are more than ${MAX_DATED_LINES}`,
+    commands: {
+      grep: `[ $(grep -aciE '${LINE_FILTERS.dates.source}' {}) -le ${MAX_DATED_LINES} ] && grep -aviE '${LINE_FILTERS.dates.source}' {}`
+    }
   }
 } as const satisfies Readonly<Record<string, ThroughCommands>>
 

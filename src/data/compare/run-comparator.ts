@@ -12,6 +12,7 @@ import type { Executor, InputFile, Limits } from '../../model/task.ts'
 import { MIB } from '../../model/units.ts'
 import { isPartInstalled, PROGRAM_ENTRY, programBundle } from '../engines/optional-dependencies.ts'
 import { clipText, joined } from './findings.ts'
+import { correctedCommand } from './released-commands.ts'
 import { ruleFinder } from './rules.ts'
 import { type ComparedFile, printThrough, type ThroughSandbox } from './through.ts'
 
@@ -49,7 +50,7 @@ export async function runComparator(
     return listOf(unmatched.slice(0, MAX_REPORTED_FILES).map(path => absence(path, a.has(path))))
   const differing = [...a.values()].filter(({ path, sha256 }) => sha256 !== b.get(path)?.sha256)
   const counterpart = ({ path }: ComparedFile): ComparedFile => b.get(path) as ComparedFile
-  const commandOf = (path: string): string => ruleOf(path).through ?? ''
+  const commandOf = (path: string): string => correctedCommand(ruleOf(path).through ?? '')
   const direct = differing.filter(({ path }) => commandOf(path) === '')
   const indirect = differing.filter(({ path }) => commandOf(path) !== '')
   if (indirect.length === 0) return await compareContent(run, direct, direct.map(counterpart))

@@ -1,5 +1,6 @@
 import { posix } from 'node:path'
 import type { JobRecipe } from '../../coordinator/io/job-receipt.ts'
+import { correctedCommand, isReleasedDateFilter } from '../../data/compare/released-commands.ts'
 import { checkCompareRules, checkJobRules, ruleFinder } from '../../data/compare/rules.ts'
 import type { Manifest } from '../../model/block.ts'
 import type { CompareSettings } from '../../model/comparison.ts'
@@ -34,14 +35,19 @@ export function contentSettingsOf(recipe: JobRecipe): CompareSettings | undefine
  */
 export function throughCapabilities({ rules }: CompareSettings, own: Manifest | undefined): readonly Capability[] {
   const known = new Set([
-    undefined,
     ...Object.values(own === undefined ? {} : compareRulesOf(own)).map(({ through }) => through),
     ...Object.entries(THROUGH_COMMANDS).flatMap(([format, { commands }]) => [
       throughCommandOf(format),
       ...Object.values<string>(commands)
     ])
   ])
-  const unknown = Object.values(rules).filter(({ through }) => !known.has(through))
+  const unknown = Object.values(rules).filter(
+    ({ through }) =>
+      through !== undefined &&
+      !known.has(through) &&
+      !known.has(correctedCommand(through)) &&
+      !isReleasedDateFilter(through)
+  )
   return unknown.map(({ through }) => ({
     id: 'through',
     risk: `compares results through the command ${JSON.stringify(through)}: it could hide any difference`

@@ -1,13 +1,10 @@
-import { LINE_FILTERS } from '../../../model/through-commands.ts'
+import { LINE_FILTERS, MAX_DATED_LINES } from '../../../model/through-commands.ts'
 import { both, type FileDifference, type FilePair, type MeasuredColumn, Mismatch, SILENT } from '../pair.ts'
 import { READ_BLOCK_BYTES, type Region } from '../region.ts'
 import { withUnpacked } from '../scratch.ts'
 import { compareText } from './text.ts'
 
 type Filter = keyof typeof LINE_FILTERS
-
-/** More lines with a date are data, not a header. */
-const MAX_DATED_LINES = 8
 
 /** Compares text. If a comment or a date differs, it also finds out whether the rest would be equal. */
 export async function compareDatedText(pair: FilePair): Promise<void> {
