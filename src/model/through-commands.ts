@@ -84,7 +84,8 @@ export const THROUGH_COMMANDS = {
       Rscript:
         'Rscript -e \'f=function(x,n){if(is.double(x))writeLines(sprintf("%s: %.16e",n,unclass(x)))' +
         'else if(is.list(x))for(i in seq_along(unclass(x)))f(.subset2(x,i),c(names(x)[i],n)[1])' +
-        'else if(typeof(x)!="S4")dput(if(isS4(x)&&is.atomic(x))`attributes<-`(asS4(x,F,F),NULL)else x);a=attributes(x);dput(list(if(is.list(x))length(unclass(x)),names(a)));' +
+        'else if(typeof(x)!="S4")dput(if(isS4(x)&&is.atomic(x))`attributes<-`(asS4(x,F,F),NULL)else x);' +
+        'a=attributes(x);dput(list(if(is.list(x))length(unclass(x)),names(a)));' +
         'for(k in names(a))f(a[[k]],k)};' +
         'f(readRDS(commandArgs(TRUE)),"x")\' {}'
     }
@@ -163,7 +164,9 @@ export const THROUGH_COMMANDS = {
     title: 'Text with a dated line',
     omits: `the lines that match, and fails if there are more than ${MAX_DATED_LINES}`,
     commands: {
-      grep: `[ $(grep -aciE '${LINE_FILTERS.dates.source}' {}) -le ${MAX_DATED_LINES} ] && grep -aviE '${LINE_FILTERS.dates.source}' {}`
+      grep:
+        `[ $(grep -aciE '${LINE_FILTERS.dates.source}' {}) -le ${MAX_DATED_LINES} ] && ` +
+        `grep -aviE '${LINE_FILTERS.dates.source}' {}`
     }
   }
 } as const satisfies Readonly<Record<string, ThroughCommands>>
