@@ -4,7 +4,16 @@ import type { CoordinatorEvent } from './events.ts'
 import { attachedExtension } from './extension.ts'
 import { onChunkIngested, onSourceHashed } from './ingest.ts'
 import { completeJob, failJob, onReceiptMade, onAssembled } from './job-end.ts'
-import { addChunks, advanceJob, findJob, startRunning, submitJob, onInputFetched, onPredecessors } from './jobs.ts'
+import {
+  addChunks,
+  advanceJob,
+  findJob,
+  startRunning,
+  submitJob,
+  onDestinationChecked,
+  onInputFetched,
+  onPredecessors
+} from './jobs.ts'
 import { reclaimFunds } from './billing/agreements.ts'
 import { growHolds } from './billing/holds.ts'
 import { linkWorker, topUp } from './billing/funds.ts'
@@ -126,6 +135,9 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       break
     case 'assembled':
       onAssembled(turn, findJob(state, event.jobId), event)
+      break
+    case 'destination-checked':
+      onDestinationChecked(turn, findJob(state, event.jobId), event.warnings)
       break
     case 'delivered':
       completeJob(turn, findJob(state, event.jobId))

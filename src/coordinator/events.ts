@@ -70,6 +70,7 @@ export type CoordinatorEvent =
       readonly resultBytes?: number
       readonly warnings?: readonly string[]
     }
+  | { readonly kind: 'destination-checked'; readonly jobId: string; readonly warnings: readonly string[] }
   /** the output is at the job's destination */
   | { readonly kind: 'delivered'; readonly jobId: string }
   /** the receipt for the run that finished at `endedAt` is stored */
@@ -115,6 +116,7 @@ export interface FetchedInput {
   readonly direct?: DirectView
   /** see `JobRecord.dataPathNotice` */
   readonly notice?: string
+  readonly warnings?: readonly string[]
 }
 
 export interface ChunkIngested {

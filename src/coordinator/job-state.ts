@@ -221,6 +221,9 @@ export interface JobRecord {
   direct?: DirectView
   /** why it is direct although that was not asked for, or the reverse */
   dataPathNotice?: string
+  inputWarnings?: readonly string[]
+  /** what else its destination holds: as found at its start, and then at its delivery */
+  destinationWarnings?: readonly string[]
 
   // money, in units
   /** set aside for the job */

@@ -88,14 +88,20 @@ export function onPredecessors(turn: Turn, job: Job, { waiting, error }: Readine
   }
 }
 
-export function onInputFetched(turn: Turn, job: Job, { files, direct, notice }: FetchedInput): void {
+export function onInputFetched(turn: Turn, job: Job, { files, direct, notice, warnings = [] }: FetchedInput): void {
   const { record } = job
   if (record.state !== 'SUBMITTED') return
   if (direct !== undefined) record.direct = direct
   if (notice !== undefined) record.dataPathNotice = notice
+  if (warnings.length > 0) record.inputWarnings = warnings
   record.spec = { ...record.spec, source: files }
   turn.write(JOB_SPECS.put(record.id, record.spec))
   startJob(turn, job)
+}
+
+export function onDestinationChecked(turn: Turn, job: Job, warnings: readonly string[]): void {
+  job.record.destinationWarnings = warnings
+  turn.saveJob(job)
 }
 
 export function addChunks(

@@ -1,7 +1,9 @@
 // What to do about a job that is stalled or has failed. Each remedy is a complete command that keeps the job's results.
 // The CLI adds --data, and replaces DIR and INPUT by the paths that the job was submitted with.
+import { addressOf } from '../model/address.ts'
 import { formatByc } from '../model/bytechip.ts'
 import type { ReasonCode } from '../model/reasons.ts'
+import { quoted } from '../util/shell-line.ts'
 import { type Attempt, attemptsIn } from './attempt.ts'
 import { termsOf } from './billing/terms.ts'
 import type { Chunk, JobRecord } from './job-state.ts'
@@ -74,7 +76,20 @@ export function runningJobRemedy({ id, spec }: JobRecord, chunk: number, code: R
 export function withRetry({ id }: JobRecord, remedy: string | undefined): string {
   const retry = `nightshift job retry ${id}`
   if (remedy === undefined) return retry
+  if (remedy.includes(`nightshift job run --reuse ${id} --out`)) return remedy
   return remedy.includes(retry) ? remedy : `${remedy}; to continue this job once the cause is gone: ${retry}`
+}
+
+/**
+ * Repeats a job that a retry cannot finish. `--reuse` alone would not write to a bucket.
+ * @param out default: the job's own destination
+ */
+export function reuseCommand({ id, spec: { dataDestination } }: JobRecord, out?: string): string {
+  const command = `nightshift job run --reuse ${id}`
+  if (dataDestination === undefined) return command
+  const secret = dataDestination.params?.['secretId']
+  const address = quoted(out ?? addressOf(dataDestination) ?? 'ADDRESS')
+  return `${command} --out ${address}${typeof secret === 'string' ? ` --out-secret ${quoted(secret)}` : ''}`
 }
 
 /** For a setting that `job update` cannot change. A plan has no job to abort. */

@@ -61,6 +61,17 @@ export const STAGED = stored('staged').collection<{
   /** its final key, while the staging key is kept for a retry of failed chunks */
   readonly delivered?: { readonly key: string; readonly version?: string }
 }>()
+/** An object in a job's destination that is its input, or that it has written or is about to write. */
+export interface DestinationObject {
+  readonly path: string
+  readonly isInput?: true
+  /** of the output */
+  readonly sha256?: string
+  /** another object had this name */
+  readonly isReplaced?: true
+}
+/** by job and offset */
+export const DESTINATION_OBJECTS = stored('destination').collection<readonly DestinationObject[]>()
 /** destinations that may have staging keys, by job; an entry outlasts its job until they are deleted */
 export const STAGING_AREAS = stored('staging-area').collection<{
   readonly user: string

@@ -48,3 +48,6 @@ export function whyNotDirect({ dataSource, inputFrom, dataDestination, ...spec }
 
 /** How the warning begins that `--direct` was chosen unasked, or not used. Clients show it at once. */
 export const DIRECT_WARNING = '--direct was'
+
+/** How the warnings about other objects in a job's destination begin. Clients show them at once. */
+export const DESTINATION_WARNING = 'the destination'

@@ -65,3 +65,11 @@ export function counted(count: number, noun: string): string {
 export function shortPeer(peer: string): string {
   return peer === 'coordinator' ? peer : peer.slice(-8)
 }
+
+const MAX_LISTED_NAMES = 3
+
+/** "a, b, c and 4 more" */
+export function someOf(names: readonly string[]): string {
+  const more = names.length - MAX_LISTED_NAMES
+  return names.slice(0, MAX_LISTED_NAMES).join(', ') + (more > 0 ? ` and ${more} more` : '')
+}

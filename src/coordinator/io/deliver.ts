@@ -11,6 +11,7 @@ import type { Job } from '../job-state.ts'
 import { Staging } from './buckets/staging.ts'
 import { readOutputs } from './content/output-list.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
+import { Destination } from './destination.ts'
 import { acquireUploadPermit, acquireUserPermit, LARGE_UPLOAD_BYTES, LONG_OUTPUT_LIST_FILES } from './user-permits.ts'
 
 /** Concurrent transfers; small files are latency-bound. */
@@ -27,7 +28,8 @@ export async function deliverOutputs(io: CoordinatorIo, job: Job, signal: AbortS
 
 async function deliver(io: CoordinatorIo, { record }: Job, destination: DataLocation, signal: AbortSignal) {
   const { id, user } = record
-  const outputs = await readOutputs(io.store, record)
+  // sanitize the names, since a bucket may be mounted or copied to a directory
+  const outputs = (await readOutputs(io.store, record)).map(file => ({ ...file, path: defuseGitPath(file.path) }))
   const { store, name } = await io.openPlace(record, destination)
   const oneLarge = createSemaphore(1)
   const upload = async ({ path, size, sha256 }: FileRef, stop: AbortSignal): Promise<void> => {
@@ -46,15 +48,16 @@ async function deliver(io: CoordinatorIo, { record }: Job, destination: DataLoca
     throw new NightshiftError('NS_E_OUTPUT_UNWRITABLE', `the app writes to ${STAGING_DIR}/, which --direct reserves`, {
       remedy: `submit the job again with --reuse ${id} --no-direct`
     })
+  const bucket = await Destination.open(io, record, signal)
+  await bucket?.claim(outputs)
   const step = io.steps.start(id, totalSize(outputs))
   const copies = new Map<string, StoredObject>()
-  await inParallel(outputs, TRANSFER_CONCURRENCY, signal, async (output, stop) => {
-    // sanitize the name, since a bucket may be mounted or copied to a directory
-    const file = { ...output, path: defuseGitPath(output.path) }
+  await inParallel(outputs, TRANSFER_CONCURRENCY, signal, async (file, stop) => {
     const staged = await staging?.find(file.sha256)
     if (staging === undefined || staged === undefined) return await upload(file, stop)
     copies.set(file.sha256, await staging.copy(staged, file.path, stop))
     step.add(file.size)
   }).finally(step.end)
+  if (bucket !== undefined) io.post({ kind: 'destination-checked', jobId: id, warnings: await bucket.finish(outputs) })
   await staging?.release(copies, signal)
 }

@@ -16,6 +16,7 @@ import { writeListing } from './buckets/listing.ts'
 import { Staging } from './buckets/staging.ts'
 import { readOutputs } from './content/output-list.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
+import { Destination } from './destination.ts'
 import { partsIn, requireJobQuota } from './memory-quota.ts'
 import { acquireUserPermit } from './user-permits.ts'
 
@@ -24,26 +25,34 @@ const TRANSFER_CONCURRENCY = 8
 /** Concurrent jobs per user with a long file list, each of which takes up to 100 MiB. */
 const LONG_LISTS_PER_USER = 2
 
+interface Fetching {
+  readonly job: Job
+  readonly destination: Destination | undefined
+  readonly signal: AbortSignal
+}
+
 /**
  * Gets a job's input from its predecessor or its data source. Objects that each become a chunk are only listed here,
  * and read while the job runs. Starts over after a restart.
  */
 export async function fetchInput(io: CoordinatorIo, job: Job, signal: AbortSignal): Promise<FetchedInput> {
   const { inputFrom, dataSource } = job.record.spec
-  if (inputFrom !== undefined) return await fetchOutputOf(io, job, inputFrom, signal)
+  const fetching = { job, destination: await Destination.open(io, job.record, signal), signal }
+  if (inputFrom !== undefined) return await fetchOutputOf(io, fetching, inputFrom)
   if (dataSource === undefined) return { files: [] }
-  return await fetchListed(io, job, await io.openPlace(job.record, dataSource), signal)
+  return await fetchListed(io, fetching, await io.openPlace(job.record, dataSource))
 }
 
 /** The output of a partitioned job is stored here or in its bucket. That of a `map` is copied from its directory. */
-async function fetchOutputOf(io: CoordinatorIo, job: Job, from: string, signal: AbortSignal): Promise<FetchedInput> {
+async function fetchOutputOf(io: CoordinatorIo, fetching: Fetching, from: string): Promise<FetchedInput> {
+  const { job, destination, signal } = fetching
   const earlier = io.state.jobs.get(from)
   // Only the owner has command jobs. After a failure of this job, its predecessor may have been removed.
   if ((earlier?.record.user ?? io.state.config.user) !== job.record.user)
     throw new NightshiftError('NS_E_JOB_UNKNOWN', `there is no job ${from}`)
   if (earlier === undefined) {
     const committed = usableAsInput(await io.committedFiles(from), from)
-    return await fetchListed(io, job, { store: { list: async () => committed }, name: `job ${from}` }, signal)
+    return await fetchListed(io, fetching, { store: { list: async () => committed }, name: `job ${from}` })
   }
   await io.flushed()
   const { record } = earlier
@@ -55,6 +64,8 @@ async function fetchOutputOf(io: CoordinatorIo, job: Job, from: string, signal: 
   if (record.direct !== undefined) for (const { sha256 } of files) objects.push(await staging.find(sha256))
   const remote = files.filter((_, index) => objects[index] !== undefined)
   const path = await chooseDataPath(io, job.record, remote, signal)
+  await destination?.protectOutputOf(record, files)
+  await destination?.checkAtStart()
   if (path.direct !== undefined)
     await writeListing(io, job.record.id, record.spec.dataDestination as DataLocation, objects, signal)
   else await download(io, job, remote, (file, stop) => readResult(io, earlier, file.sha256, stop), signal)
@@ -75,9 +86,8 @@ function usableAsInput<T>(outputs: readonly T[], from: string): readonly T[] {
 
 async function fetchListed(
   io: CoordinatorIo,
-  job: Job,
-  { store, name }: { readonly store: Pick<RemoteStore, 'list'>; readonly name: string },
-  signal: AbortSignal
+  { job, destination, signal }: Fetching,
+  { store, name }: { readonly store: Pick<RemoteStore, 'list' | 'objects'>; readonly name: string }
 ): Promise<FetchedInput> {
   const { id, user, spec } = job.record
   let release: (() => void) | undefined
@@ -86,14 +96,16 @@ async function fetchListed(
   }
   try {
     const retryOptions = { code: 'NS_E_INPUT_UNREADABLE', what: `${name} could not be read`, signal } as const
-    const listed = await withRemoteRetries(async () => await store.list(signal, onLongList), retryOptions)
-    if (listed.length === 0)
+    const all = await withRemoteRetries(async () => await store.list(signal, onLongList), retryOptions)
+    if (all.length === 0)
       throw new NightshiftError('NS_E_INPUT_UNREADABLE', `there is no file at ${name}`, {
         remedy: 'check the address: "nightshift datasource test" lists what is there'
       })
+    const { files: listed, warnings } = (await destination?.separateFrom(store.objects, all)) ?? { files: all }
     requireJobQuota(io.state, job, partsIn(listed))
     requireUniquePaths(listed, name)
-    const path = await chooseDataPath(io, job.record, listed, signal)
+    const path = { ...(await chooseDataPath(io, job.record, listed, signal)), warnings }
+    await destination?.checkAtStart()
     // a job that reuses results needs all hashes first, and a single download shows its progress
     const startsEarly = isPassthrough(spec.partitioner) && spec.reuse === undefined && listed.length > 1
     if (spec.dataSource === undefined || !listed.every(isObject) || !(startsEarly || path.direct !== undefined))

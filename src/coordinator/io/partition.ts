@@ -21,6 +21,7 @@ import { hashListedSource } from './buckets/direct-input.ts'
 import { isListed, BucketListing } from './buckets/listing.ts'
 import { windowOf } from './buckets/window.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
+import { Destination } from './destination.ts'
 import { hashedSource, hashJobSource, ingestEarly } from './ingest.ts'
 import { requireJobQuota } from './memory-quota.ts'
 import type { StepContent } from './content/job-locks.ts'
@@ -44,6 +45,9 @@ export async function partitionJob(io: CoordinatorIo, job: Job, run: number, sig
   const { record } = job
   const content = io.locks.openStep(record.id, io.blobs)
   try {
+    // any other job has done this while it fetched its input
+    if ((record.spec.dataSource ?? record.spec.inputFrom) === undefined)
+      await (await Destination.open(io, record, signal))?.checkAtStart()
     const usualBytes = defaultChunkBytes(io, record.spec)
     const warnings = new Warnings()
     const equal = ignoresPosition(record.spec) ? new EqualChunks() : undefined

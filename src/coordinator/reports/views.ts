@@ -94,12 +94,14 @@ function reuseOf({ spec: { reuse }, reused = 0, notReused }: JobRecord): Pick<Jo
 /** Warnings for the owner of a job. */
 function warningsOf(state: CoordinatorState, job: Job, now: number): readonly string[] {
   const { record } = job
-  const { partitionerWarnings = [], assemblerWarnings = [] } = record
+  const { inputWarnings = [], partitionerWarnings = [], assemblerWarnings = [], destinationWarnings = [] } = record
   return [
     ...requirementWarnings(record.spec.app.manifest),
     ...(record.dataPathNotice === undefined ? [] : [record.dataPathNotice]),
+    ...inputWarnings,
     ...partitionerWarnings,
     ...assemblerWarnings,
+    ...destinationWarnings,
     ...missingChunks(record),
     ...[earlyFailureWarning(job)].filter(text => text !== undefined),
     ...checkpointWarnings(record),

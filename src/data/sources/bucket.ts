@@ -65,7 +65,8 @@ export function bucketStore(
   const unwritable = (error: unknown): never => {
     throw translateError('NS_E_OUTPUT_UNWRITABLE', error)
   }
-  const keyOf = (path: string): string => dirPrefix(location.path) + checkRelativePath(path)
+  const base = dirPrefix(location.path)
+  const keyOf = (path: string): string => base + checkRelativePath(path)
 
   const remoteFile = (object: StoredObject, path: string): RemoteFile => ({
     // copied: a substring retains the whole key, and paths outlive the job
@@ -98,9 +99,7 @@ export function bucketStore(
         await breaks.yieldIfDue()
         signal.throwIfAborted()
         const path = object.key.slice(dir.length)
-        // a key with a trailing slash is a directory marker
-        if (path === '' || path.endsWith('/') || !matches(path)) continue
-        if (`/${path}`.includes(`/${STAGING_DIR}/`)) continue
+        if (!isFile(path) || !matches(path)) continue
         files.push(remoteFile(object, path))
         chars += object.key.length + (object.version?.length ?? 0)
       }
@@ -130,7 +129,23 @@ export function bucketStore(
     }
   }
 
+  async function listPaths(max: number, signal: AbortSignal): Promise<readonly string[]> {
+    const paths: string[] = []
+    let pages = 0
+    for await (const page of bucket.list(base, signal)) {
+      signal.throwIfAborted()
+      const below = page.filter(({ key }) => key.startsWith(base)).map(({ key }) => key.slice(base.length))
+      paths.push(...below.filter(isFile))
+      if (paths.length >= max || ++pages > MAX_UNMATCHED_PAGES) break
+    }
+    return paths
+  }
+
   const objects: BucketObjects = {
+    bucket: location.kind === 'azure' ? location.container : location.bucket,
+    service: serviceOf(location),
+    prefix: base,
+    paths: async (max, signal) => await listPaths(max, signal).catch(unwritable),
     keyOf,
     file: object => ({ ...remoteFile(object, 'object'), path: object.key }),
     signer: bucket.signer,
@@ -161,6 +176,14 @@ export function bucketStore(
       }
     }
   }
+}
+
+/** A key with a trailing slash is a directory marker. */
+const isFile = (path: string): boolean => path !== '' && !path.endsWith('/') && !`/${path}`.includes(`/${STAGING_DIR}/`)
+
+function serviceOf(location: Exclude<ResolvedLocation, { readonly kind: 'http' }>): string {
+  if (location.kind === 's3') return location.endpoint ?? 'aws'
+  return JSON.stringify([location.kind, location.login?.accessKey, location.login?.params['endpoint']])
 }
 
 /** Buckets list by prefix only; the rest of the pattern is matched locally. */

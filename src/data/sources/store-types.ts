@@ -48,6 +48,13 @@ export interface RemoteStore {
 
 /** The objects of a bucket, by their whole keys. */
 export interface BucketObjects {
+  readonly bucket: string
+  /** tells the servers of two buckets apart, although one server can have several names */
+  readonly service: string
+  /** of the keys below the location, taken as a directory */
+  readonly prefix: string
+  /** The paths below the location, without staging keys. Stops once it has `max` of them. */
+  readonly paths: (max: number, signal: AbortSignal) => Promise<readonly string[]>
   /** The key of a path below the location. */
   readonly keyOf: (path: string) => string
   /** Reads that version of an object, or fails. */

@@ -107,6 +107,8 @@ const job = object({
   assemblerWarnings: optional(list(text)),
   direct: optional(object({ writers: oneOf('any', 'trusted', 'none') })),
   dataPathNotice: optional(text),
+  inputWarnings: optional(list(text)),
+  destinationWarnings: optional(list(text)),
   failed: number,
   verified: number,
   decided: number,
@@ -359,6 +361,7 @@ export const JOB_SCHEMAS = {
     objects: list(object({ key: optional(text), size: optional(number), version: optional(text) }))
   }),
   staged: object({ ...placed, size: number, delivered: optional(object(placed)) }),
+  destination: list(object({ path: text, isInput: flag, sha256: optional(text), isReplaced: flag })),
   'staging-area': object({ user: text, location: opaque, dueAt: optional(number), isSwept: flag }),
   removed: number,
   uncleaned: marker,

@@ -1,10 +1,10 @@
-import { DIRECT_WARNING } from '../../model/direct.ts'
+import { DESTINATION_WARNING, DIRECT_WARNING } from '../../model/direct.ts'
 import { EARLY_FAILURE_WARNING, type JobView } from '../../model/job.ts'
 
 /** Warnings name the latest chunk that differed, so they change all the time. */
 const MAX_EARLY_WARNINGS = 6
 
-const URGENT = [EARLY_FAILURE_WARNING, DIRECT_WARNING]
+const URGENT = [EARLY_FAILURE_WARNING, DIRECT_WARNING, DESTINATION_WARNING]
 
 /** Selects the warnings of a job that its owner has not yet seen. */
 export class WarningFilter {

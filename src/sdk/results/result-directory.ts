@@ -11,7 +11,7 @@ import type { JobOutputFile } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef, ResultFileRef } from '../../model/files.ts'
 import { foldPathSpelling, checkRelativePath, defuseGitPath } from '../../model/paths.ts'
-import { counted } from '../../model/labels.ts'
+import { counted, someOf } from '../../model/labels.ts'
 import type { Frontend, TransferCounter } from '../frontend.ts'
 import { appendHashing, fileSha256 } from '../../fs/file-hash.ts'
 import { replacementMode, openNew } from '../../fs/replace-file.ts'
@@ -26,8 +26,6 @@ import {
 import { fileBytes } from '../../fs/read-file.ts'
 import { containsApprovedPath } from '../approval/protected-files.ts'
 
-/** Unrelated files listed by name in the warning. */
-const MAX_LISTED_NAMES = 3
 /** Downloads are synced together, and then get their names. A large one ends its group. */
 const SYNC_GROUP = { files: 128, largeBytes: 1024 ** 2 } as const
 
@@ -56,7 +54,7 @@ export async function saveResult(
 export function requireUnchanged(outputs: readonly ResultFileRef[]): void {
   const changed = outputs.filter(file => file.changed === true).map(({ path }) => path)
   if (changed.length === 0) return
-  const names = changed.slice(0, MAX_LISTED_NAMES).join(', ') + (changed.length > MAX_LISTED_NAMES ? ', …' : '')
+  const names = someOf(changed)
   throw new NightshiftError(
     'NS_E_BLOB_MISSING',
     `left out ${counted(changed.length, 'file')} of the result, changed or removed since the job wrote it: ${names}`,
@@ -85,11 +83,7 @@ export async function saveFiles(
     async (files, times) => await downloadFiles(frontend, client, files, dir, 'the result', signal, times)
   )
   const others = await unrelatedFiles(dir, files)
-  if (others.length > 0)
-    frontend.say(
-      `warning: ${dir} also contains unrelated files: ${others.slice(0, MAX_LISTED_NAMES).join(', ')}` +
-        (others.length > MAX_LISTED_NAMES ? ` and ${others.length - MAX_LISTED_NAMES} more` : '')
-    )
+  if (others.length > 0) frontend.say(`warning: ${dir} also contains unrelated files: ${someOf(others)}`)
   return files
 }
 

@@ -10,6 +10,7 @@ import {
   BLOCKS,
   CHUNKS,
   CUTS,
+  DESTINATION_OBJECTS,
   JOB_SPECS,
   JOBS,
   LISTINGS,
@@ -61,7 +62,8 @@ export async function removeJobContent(io: CoordinatorIo, jobs: readonly Job[], 
       await markUploadsUsed(io, user, spec.source, createdAt)
       await revokeContentAccess(io, id, signal, 'piece')
       await deleteContent(io, intermediatesOf(io, id, spec.source), used, signal, createdAt)
-      for (const records of [LONG_LISTS, PARTIAL_OUTPUTS]) await deleteRecords(io, records, id, signal)
+      for (const records of [LONG_LISTS, PARTIAL_OUTPUTS, DESTINATION_OBJECTS])
+        await deleteRecords(io, records, id, signal)
       if (!keeping.has(record)) {
         await revokeContentAccess(io, id, signal, 'result')
         await deleteRecords(io, RESULTS, id, signal)
@@ -211,7 +213,8 @@ export async function eraseRemovedJobs(io: CoordinatorIo, signal: AbortSignal): 
       await deleteContent(io, intermediatesOf(io, id, source), used, signal)
       await deleteContent(io, listedOutputs(store, id), used, signal)
       await io.logs.remove(id)
-      for (const records of [RESULTS, LONG_LISTS, CHUNKS, BATCHES, OUTPUTS, PARTIAL_OUTPUTS, LISTINGS, STAGED])
+      const ofBuckets = [LISTINGS, STAGED, DESTINATION_OBJECTS]
+      for (const records of [RESULTS, LONG_LISTS, CHUNKS, BATCHES, OUTPUTS, PARTIAL_OUTPUTS, ...ofBuckets])
         await deleteRecords(io, records, id, signal)
       await store.batch([UNCLEANED, CUTS, OUTPUTS, TASK_SPECS, JOB_SPECS].map(records => records.delete(id)))
       io.log.info({ job: id }, 'a job was removed')
