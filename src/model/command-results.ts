@@ -12,7 +12,7 @@ const STREAM_FILES = new Map([
   [STDERR, 'err']
 ])
 const METADATA = /^\d+\/\.nightshift\/([^/]+)$/
-const COMMAND_DIRECTORY = /^\d+\/(\.nightshift\/\d+\/)?/
+const COMMAND_DIRECTORY = /^\d+\/(\.nightshift\/\d+(-\d+)?\/)?/
 
 /** True for the app that `map` generates. */
 export function runsCommands(manifest: Manifest): boolean {

@@ -14,6 +14,31 @@ const AbsolutePath = Type.String({ maxLength: 4096, pattern: '^/[^\\u0000]*$' })
 /** As in .gitignore, from the job's directory: `*.ckpt` matches at any depth, and a directory matches all it holds. */
 const CheckpointPatterns = Type.Array(Path, { maxItems: 100 })
 
+/** Higher exit codes stand for timeouts, missing programs and signals. */
+export const MAX_OK_CODE = 123
+/** The exit codes that mean success. */
+export const OkCodes = Type.Array(Type.Integer({ minimum: 0, maximum: MAX_OK_CODE }), { minItems: 1, maxItems: 124 })
+
+interface Exited {
+  readonly exitCode: number
+  /** the command's own, where `okCodes` made `exitCode` another */
+  readonly ownExitCode?: number | undefined
+  readonly failure?: unknown
+}
+
+/** Makes `exitCode` 0 for a success, and only then. It may be applied twice. */
+export function withOkCodes<T extends Exited>(exit: T, okCodes: readonly number[] = [0]): T {
+  const { exitCode, ownExitCode, failure } = exit
+  const isOk = okCodes.includes(exitCode)
+  if (ownExitCode !== undefined || failure !== undefined || isOk === (exitCode === 0)) return exit
+  return { ...exit, exitCode: isOk ? 0 : 1, ownExitCode: exitCode }
+}
+
+/** The exit code to show to the user. */
+export function shownExitCode({ exitCode, ownExitCode, problem }: Exited & { readonly problem?: unknown }): number {
+  return problem === undefined ? (ownExitCode ?? exitCode) : exitCode
+}
+
 /** What the commands of a job share. Nodes keep it in memory only, because the environment may hold secrets. */
 export const CommandJobSpecSchema = Type.Object(
   {
@@ -44,6 +69,8 @@ export const CommandJobSpecSchema = Type.Object(
     lockstep: Type.Optional(Type.Boolean()),
     /** runs of a failing command; default 2, in place 1 */
     tries: Type.Optional(Type.Integer({ minimum: 1, maximum: 100 })),
+    /** default: only 0 */
+    okCodes: Type.Optional(OkCodes),
     /** running time of one attempt, without pauses */
     timeoutMs: Type.Optional(Type.Number({ exclusiveMinimum: 0 })),
     /** instead of `timeoutMs`: a multiple of the median time of successful commands. It applies to running ones too */
@@ -293,6 +320,10 @@ export interface CommandResult {
   readonly seq: number
   /** as a shell reports it: 128 + `signal` after a signal. Never 0 with a `failure` */
   readonly exitCode: number
+  /** see `withOkCodes` */
+  readonly ownExitCode?: number | undefined
+  /** of a success: a try that failed before it */
+  readonly earlier?: CommandResult | undefined
   readonly signal?: number
   readonly failure?: CommandFailure
   readonly machine: string

@@ -1,5 +1,6 @@
 import { type Static, Type } from '@sinclair/typebox'
 import { BYC_PATTERN } from './bytechip.ts'
+import { OkCodes } from './command.ts'
 import { Choice, closed } from './files.ts'
 import { LIMITS } from './limits.ts'
 import { CompareRulesSchema, Tolerance } from './comparison.ts'
@@ -34,6 +35,7 @@ export const MapParametersSchema = Type.Object(
     trust: Type.Optional(Choice(['open', 'verified', 'private', 'local'])),
     jobs: Type.Optional(Type.Integer({ minimum: 1, maximum: LIMITS.parallelCommands })),
     tries: Type.Optional(Type.Integer({ minimum: 1, maximum: 100 })),
+    okCodes: Type.Optional(OkCodes),
     timeoutS: Positive,
     cores: Positive,
     gpus: Type.Optional(Type.Integer({ minimum: 0, maximum: 16, description: 'GPUs per command' })),

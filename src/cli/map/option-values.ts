@@ -1,4 +1,5 @@
 import { InvalidArgumentError } from 'commander'
+import { MAX_OK_CODE } from '../../model/command.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { Halt } from '../../commands/client/types.ts'
 import { say } from '../output.ts'
@@ -80,6 +81,14 @@ export function unescaped(text: string): string {
 export function nonEmpty(text: string): string {
   if (text === '') throw new InvalidArgumentError('It must not be empty.')
   return text
+}
+
+export function parseOkCodes(text: string): readonly number[] {
+  const codes = [...new Set(text.split(',').map(Number))]
+  if (/^\d+(,\d+)*$/.test(text) && codes.every(code => code <= MAX_OK_CODE)) return codes
+  throw new InvalidArgumentError(
+    `Write codes from 0 to ${MAX_OK_CODE}, like 0,14. Higher ones stand for other failures.`
+  )
 }
 
 export function parseHeader(text: string): true {

@@ -13,6 +13,7 @@ import {
   parseHeader,
   parseJobs,
   parseMemory,
+  parseOkCodes,
   parseResults,
   parseTimeout,
   secondsFrom,
@@ -79,6 +80,7 @@ export interface MapOptions extends CommandOptions, VerificationOptions {
   readonly budget?: string
   readonly chunk?: number
   readonly retries?: number
+  readonly okCodes?: readonly number[]
   readonly timeout?: Timeout
   readonly delay?: number
   readonly halt?: Halt
@@ -217,6 +219,7 @@ export function withMapOptions(command: Command): Command {
     .option('-j, --jobs <n>', 'commands at once on all machines together: 4, +2, -1, 200%, or 0 for many', parseJobs)
     .option('--chunk <n>', 'commands sent to a machine at once; default: by measured time', integerInRange(1, 100_000))
     .option('--retries <n>', 'attempts of a command; default 2; 1 repeats no request', integerInRange(1, 100))
+    .option('--ok-codes <list>', 'the exit codes that mean success, like 0,14; default 0', parseOkCodes)
     .option('--timeout <time>', 'kill a command that runs longer: 90, 5m, or 200% of the median time', parseTimeout)
     .option('--delay <time>', 'minimum time between two starts', secondsFrom(0))
     .option('--halt <when>', 'stop early, like now,fail=1 or soon,fail=10%', parseHalt)

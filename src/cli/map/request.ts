@@ -87,6 +87,7 @@ export async function commandRequestOf(
     network: options.network ?? (isOnline && 'implied'),
     halt: options.halt,
     tries: options.retries,
+    okCodes: options.okCodes,
     timeoutS: typeof timeout === 'number' ? timeout : undefined,
     timeoutFactor: typeof timeout === 'object' ? timeout.factor : undefined,
     delayS: options.delay,

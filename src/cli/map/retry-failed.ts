@@ -6,7 +6,7 @@ import type { MapOptions } from './options.ts'
 /** `--retry-failed`: as in GNU parallel, the commands come from the job log, and a command or input is ignored. */
 export async function expandFailed(
   { cwd, env, isIsolated, basefile }: Pick<ExpandRequest, 'cwd' | 'env' | 'isIsolated' | 'basefile'>,
-  { joblog, pipe, pipepart, resume, resumeFailed }: MapOptions
+  { joblog, pipe, pipepart, resume, resumeFailed, okCodes }: MapOptions
 ): Promise<Expansion> {
   if (joblog === undefined)
     throw new NightshiftError('NS_E_USAGE', '--retry-failed takes its commands from a job log', {
@@ -20,7 +20,7 @@ export async function expandFailed(
     throw new NightshiftError('NS_E_USAGE', '--retry-failed cannot be combined with --resume or --resume-failed', {
       remedy: 'leave out one of them'
     })
-  const failed = await readFailedCommands(joblog)
+  const failed = await readFailedCommands(joblog, okCodes)
   const sources = [{ kind: 'values', values: failed.map(({ line }) => line) }] as const
   const expansion = await expandCommands({ cwd, env, isIsolated, basefile, command: [], sources })
   const commands = expansion.commands.map((command, i) => {

@@ -1,3 +1,4 @@
+import { shownExitCode } from '../../model/command.ts'
 import { counted } from '../../model/labels.ts'
 import type { CommandOutcome, CommandSummary } from '../../commands/client/types.ts'
 import { commandText } from '../../commands/client/template/replacement.ts'
@@ -59,7 +60,9 @@ export async function printSummary(
   else if (failed.length > 0) say(`to run only these again: ${again('--resume-failed')}`)
 }
 
-function explain({ exitCode, problem }: CommandOutcome, cause = ''): string {
+function explain(outcome: CommandOutcome, cause = ''): string {
+  const { problem } = outcome
+  const exitCode = shownExitCode(outcome)
   const signal = signalOf(exitCode)
   const known = { 124: 'timed out', 127: 'command not found' }[exitCode]
   const status = known ?? (signal === 0 ? `exit code ${exitCode}` : `killed by signal ${signal}`)

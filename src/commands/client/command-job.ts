@@ -10,13 +10,15 @@ import { deadline } from '../../util/deadline.ts'
 import { interruptedInPlace, reportUnknownEffects } from './interruptions.ts'
 import { directExec } from './template/direct-exec.ts'
 import { ConflictResolver } from './conflicts/resolver.ts'
+import { keepEarlierTry } from './earlier-tries.ts'
 import { eventGroups } from './event-groups.ts'
 import { jobSpec, specExtension } from './job-spec.ts'
+import { commandLabel } from './notices.ts'
 import type { CommandSession } from './session.ts'
 import type { PlannedTask } from './tasks.ts'
 import { type FilledCommand, type CommandRequest, SHELL } from './types.ts'
 import { canWriteWithin, commandFiles, listSnapshot } from './view.ts'
-import { addNotices, commandLabel, endingOf, observedEffects, receiveResult } from './wire-results.ts'
+import { addNotices, earlierTryOf, endingOf, observedEffects, receiveResult } from './wire-results.ts'
 
 const ROUTE = '/v1/computing/commands'
 /** The coordinator keeps submitted commands in memory, so they go in pages as results come back. */
@@ -268,6 +270,8 @@ export class CommandJob<C extends FilledCommand> {
     const isInPlace = this.#request.inPlace === true
     addNotices(session.context, result, isInPlace)
     try {
+      if (result.earlier !== undefined)
+        await keepEarlierTry(session.context, task, earlierTryOf(result.earlier, this.#job.blobDir))
       const received = {
         ...(await receiveResult(session.context, result, this.#job.blobDir)),
         wasSent: result.usedSnapshot && ((path: string) => this.#wasSent(task, path)),
@@ -276,7 +280,7 @@ export class CommandJob<C extends FilledCommand> {
       // A coordinator of release 0.4 does not count them.
       const assumedRuns = this.#job.countsOutsideRuns !== true && Boolean(this.#request.network) ? result.attempts : 0
       const { fileAccesses: accesses, outsideRuns = assumedRuns } = result
-      if (outsideRuns > 1) session.context.notices.file('repeated', commandLabel(task))
+      if (outsideRuns > 1) session.context.notices.file('repeated', commandLabel(task.command))
       if (this.#job.hasReruns === true)
         await this.#resolver.take({ task, result: received, accesses, outsideRuns, submittedAt })
       else await session.take(task, received)

@@ -42,6 +42,7 @@ export function jobSpec<C extends FilledCommand>(
     needsView: request.isChained,
     lockstep: (needsFreshView && request.inPlace !== true) || request.halt !== undefined,
     tries: request.tries,
+    okCodes: request.okCodes?.slice(),
     timeoutMs: scaled(request.timeoutS, 1000),
     timeoutFactor: request.timeoutFactor,
     delayMs: scaled(request.delayS, 1000),

@@ -1,5 +1,6 @@
 import { appendFileSync, closeSync, fstatSync, fsyncSync, openSync } from 'node:fs'
 import { textLines } from '../../fs/text-lines.ts'
+import { shownExitCode } from '../../model/command.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import type { CommandOutcome } from './types.ts'
 import { commandText } from './template/replacement.ts'
@@ -21,7 +22,10 @@ const ENTRY = /^(\d+)(?:\t[^\t]*){5}\t(-?\d+)\t(\d+)\t(.*)$/s
  * The commands whose last entry in a job log is a failure, by ascending number.
  * @throws NS_E_INPUT_UNREADABLE
  */
-export async function readFailedCommands(name: string): Promise<readonly { seq: number; line: string }[]> {
+export async function readFailedCommands(
+  name: string,
+  okCodes: readonly number[] = [0]
+): Promise<readonly { seq: number; line: string }[]> {
   const failed = new Map<number, string>()
   let count = 0
   try {
@@ -30,7 +34,7 @@ export async function readFailedCommands(name: string): Promise<readonly { seq: 
       if (text === '' || `${text}\n` === HEADER) continue
       const [, seq, exitValue, signal, line] = ENTRY.exec(text) ?? []
       if (line === undefined) throw new Error(`line ${count} is not an entry of a job log`)
-      if (exitValue === '0' && signal === '0') failed.delete(Number(seq))
+      if (okCodes.includes(Number(exitValue)) && signal === '0') failed.delete(Number(seq))
       else failed.set(Number(seq), line.replaceAll('\0', '\n'))
     }
   } catch (cause) {
@@ -63,7 +67,9 @@ export class Joblog {
     if (fstatSync(this.#fd).size === 0) appendFileSync(this.#fd, HEADER)
   }
 
-  add({ command, machine = 'nightshift', startedAt, runMs, stdout, exitCode }: CommandOutcome): void {
+  add(outcome: CommandOutcome): void {
+    const { command, machine = 'nightshift', startedAt, runMs, stdout } = outcome
+    const exitCode = shownExitCode(outcome)
     const signal = signalOf(exitCode)
     const fields = [
       command.seq,

@@ -1,5 +1,5 @@
 import { resolve } from 'node:path'
-import type { LostTime } from '../../model/command.ts'
+import { type LostTime, shownExitCode } from '../../model/command.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { JobClient } from '../../sdk/client/jobs-api.ts'
 import { tryRealpath, tryStat } from '../../fs/entries.ts'
@@ -28,6 +28,8 @@ export interface MapResult {
   /** as a shell line */
   readonly command: string
   readonly exitCode: number
+  /** only with `okCodes`: whether `exitCode` is one of them */
+  readonly succeeded?: boolean | undefined
   /** why Nightshift ended the command or has no result of it */
   readonly problem?: string | undefined
   readonly machine?: string | undefined
@@ -60,7 +62,7 @@ export async function map(client: JobClient, request: MapRequest): Promise<MapSu
     throw new NightshiftError('NS_E_USAGE', `map: ${invalid.path.slice(1)}: ${invalid.message}`, {
       remedy: 'docs/api.md lists the options of map'
     })
-  const { command, basefiles, env: added = {}, encoding, ...options } = parameters
+  const { command, basefiles, env: added = {}, ...options } = parameters
   const cwd = workingDirectory(options.cwd ?? '.')
   const env = { ...process.env, PWD: cwd, ...added }
   const mode = await commandMode(client, options)
@@ -83,7 +85,7 @@ export async function map(client: JobClient, request: MapRequest): Promise<MapSu
     onNotice: text => notices.push(text),
     onStatus: ({ waiting }) => onWaiting?.(waiting),
     onOutcome: async outcome => {
-      const result = await resultOf(outcome, encoding)
+      const result = await resultOf(outcome, parameters)
       if (onResult === undefined) results.push(result)
       else await onResult(result)
     }
@@ -109,8 +111,11 @@ function sourcesOf({ files, values, grid = {} }: MapParameters): readonly InputS
   throw new NightshiftError('NS_E_USAGE', 'map has no input', { remedy: 'give it files, values or a grid' })
 }
 
-async function resultOf(outcome: CommandOutcome<MappedCommand>, encoding?: BufferEncoding): Promise<MapResult> {
-  const { exitCode, problem, machine, runMs } = outcome
+async function resultOf(
+  outcome: CommandOutcome<MappedCommand>,
+  { encoding, okCodes }: MapParameters
+): Promise<MapResult> {
+  const { problem, machine, runMs } = outcome
   const { seq, args, words } = outcome.command
   const command = commandText(words)
   const text = async ({ size, read }: CommandOutput): Promise<string> => {
@@ -127,7 +132,8 @@ async function resultOf(outcome: CommandOutcome<MappedCommand>, encoding?: Buffe
     seq,
     inputs: args.values.map(value => value.text),
     command,
-    exitCode,
+    exitCode: shownExitCode(outcome),
+    ...(okCodes && { succeeded: outcome.exitCode === 0 }),
     problem,
     machine,
     runMs,

@@ -1,4 +1,6 @@
 import { counted } from '../../model/labels.ts'
+import { commandText } from './template/replacement.ts'
+import type { FilledCommand } from './types.ts'
 
 /** Holds the untrusted results that no command names. Python cannot import from a directory of this name. */
 export const FROM_OTHERS = 'from-others'
@@ -24,7 +26,11 @@ const TEXTS = {
     `several commands began ${files} with the same line; if that is a header, write it before the job`,
   repeated: (_: string, commands: ReadonlySet<string>) =>
     `the requests of ${counted(commands.size, 'command')} may have been sent more than once, which --retries 1 ` +
-    `prevents: ${[...commands].slice(0, MAX_LINES).join(', ')}${commands.size > MAX_LINES ? ', …' : ''}`,
+    `prevents: ${firstOf(commands)}`,
+  laterTry: (_: string, tries: ReadonlySet<string>) =>
+    `some commands succeeded only at a later try: ${firstOf(tries)}. ` +
+    'If such a code means success, name it in --ok-codes',
+  earlierOutput: (directory: string) => `what their earlier tries printed and wrote is in ${directory}`,
   reranForEdit: (files: string) => `${files} changed while a command was changing it too, so that command ran again`,
   keptEdit: (files: string) => `${files} changed after a command had written it; that version is kept as .old`,
   keptRemoved: (files: string) => `kept the removed ${files} as .old, as files that the command wrote were discarded`,
@@ -56,6 +62,18 @@ export function listed(paths: Iterable<string>): string {
 }
 
 const MAX_LINES = 20
+const MAX_LABEL_CHARS = 60
+
+function firstOf(items: ReadonlySet<string>): string {
+  const more = items.size > MAX_LINES ? ` and ${items.size - MAX_LINES} more` : ''
+  return [...items].slice(0, MAX_LINES).join(', ') + more
+}
+
+/** Names a command in a notice, by its number and its line. */
+export function commandLabel({ seq, words }: FilledCommand): string {
+  const text = commandText(words)
+  return `${seq} (${text.length > MAX_LABEL_CHARS ? `${text.slice(0, MAX_LABEL_CHARS)}…` : text})`
+}
 
 /** A line, or a file to which a kind of notice applies. */
 export type CommandNotice = readonly [kind: keyof typeof TEXTS | 'line', text: string]

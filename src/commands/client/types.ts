@@ -79,6 +79,8 @@ export interface CommandRunOptions extends VerificationOptions {
   readonly chunk?: number | undefined
   /** runs of a failing command, including the first; default 2. If given, no more runs may have outside effects */
   readonly tries?: number | undefined
+  /** the exit codes that mean success; default: only 0 */
+  readonly okCodes?: readonly number[] | undefined
   readonly timeoutS?: number | undefined
   /** instead of `timeoutS`: a multiple of the median time of successful commands; not in isolated mode */
   readonly timeoutFactor?: number | undefined
@@ -164,6 +166,8 @@ export interface CommandOutcome<C extends FilledCommand = FilledCommand> {
   readonly command: C
   /** as a shell reports it: 128 + n for signal n, 124 for a timeout; 255 when there is no usable result */
   readonly exitCode: number
+  /** see `withOkCodes` */
+  readonly ownExitCode?: number | undefined
   /** cause and remedy, where the exit code does not tell: out of memory, a refused write, a lost result */
   readonly problem?: string | undefined
   readonly tries: number

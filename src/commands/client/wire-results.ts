@@ -3,21 +3,22 @@ import { isAbsolute, join } from 'node:path'
 import { stampAt, tryStat } from '../../fs/entries.ts'
 import { readRange } from '../../fs/operations.ts'
 import type * as Wire from '../../model/command.ts'
+import { shownExitCode } from '../../model/command.ts'
 import { LIMITS } from '../../model/limits.ts'
+import type { EarlierTry } from './earlier-tries.ts'
 import type { Effect, StoredCommandOutcome } from './journal.ts'
 import type { BackendResult } from './session.ts'
 import type { PlannedTask } from './tasks.ts'
-import { commandText } from './template/replacement.ts'
 import type { Change, CommitContext, Content } from './transaction.ts'
 
 const TIMED_OUT = 124
-const MAX_LABEL_CHARS = 60
 
 /** Without its output. */
 export function endingOf(result: Wire.CommandResult): StoredCommandOutcome {
   const { failure } = result
   return {
     exitCode: failure?.code === 'TIMEOUT' ? TIMED_OUT : result.exitCode,
+    ownExitCode: result.ownExitCode,
     problem: failure === undefined ? undefined : `${failure.message}; ${failure.remedy}`,
     tries: result.attempts,
     startedAt: result.startedAt,
@@ -45,6 +46,18 @@ export async function receiveResult(
   }
 }
 
+export function earlierTryOf(result: Wire.CommandResult, blobDir: string): EarlierTry {
+  return {
+    number: result.attempts,
+    exitCode: shownExitCode(endingOf(result)),
+    stdout: contentOf(result.stdout, blobDir).read(),
+    stderr: contentOf(result.stderr, blobDir).read(),
+    files: result.changes.flatMap(change =>
+      'content' in change ? { path: change.path, read: contentOf(change.content, blobDir).read } : []
+    )
+  }
+}
+
 /** Tells the user what went differently than in a shell. */
 export function addNotices({ notices, list }: CommitContext, result: Wire.CommandResult, isInPlace: boolean): void {
   const { notes = [], discarded = [], uncarried = [], failure } = result
@@ -54,12 +67,6 @@ export function addNotices({ notices, list }: CommitContext, result: Wire.Comman
   // Workers of earlier releases do not name the files.
   if (failure?.code === 'TIMEOUT' && !isInPlace && discarded.every(isAbsolute))
     notices.file('cutShort', 'any files that a timed-out command wrote')
-}
-
-/** Names a command in a notice, by its number and its line. */
-export function commandLabel({ command: { seq, words } }: PlannedTask): string {
-  const text = commandText(words)
-  return `${seq} (${text.length > MAX_LABEL_CHARS ? `${text.slice(0, MAX_LABEL_CHARS)}…` : text})`
 }
 
 /** In place there is no change set: a change to what the command names counts as its own. */

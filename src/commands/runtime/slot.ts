@@ -1,6 +1,6 @@
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { type CommandFailure, type CommandResult, MISSING_FILE } from '../../model/command.ts'
+import { type CommandFailure, type CommandResult, MISSING_FILE, withOkCodes } from '../../model/command.ts'
 import type { LogStream, RunGate, Variables } from '../../model/task.ts'
 import { abortable } from '../../util/deadline.ts'
 import { isLogFile } from '../shared/log-files.ts'
@@ -130,9 +130,10 @@ export class Slot {
       )
     }
     await checkpoints?.checkpointer.restore(dir, place, print)
-    const ended = await (checkpoints === undefined
+    const exit = await (checkpoints === undefined
       ? start(attempt.gate)
       : this.#runWithRestarts(open, checkpoints, { gate: attempt.gate, output, observation, start }))
+    const ended = withOkCodes(exit, spec.okCodes)
     observation.hasEnded = true
     this.#context.tracesReads ||= observation.isPinned
     const hasFailed = ended.exitCode !== 0 && ended.failure === undefined && !observation.needsNewView

@@ -80,10 +80,14 @@ export class CommandTable {
     const { seq } = task.command
     task.moveTo('done')
     this.tasks.delete(seq)
-    if (task.bestFailure !== undefined && task.bestFailure.result !== result)
-      this.effects.push({ kind: 'discard', result: task.bestFailure.result })
+    const { result: failed, rank = 0 } = task.bestFailure ?? {}
+    // The code of a failed try may have reported a find, which the next try need not repeat.
+    const earlier = result?.exitCode === 0 && rank > 0 ? failed : undefined
+    if (failed !== undefined && failed !== result && earlier === undefined)
+      this.effects.push({ kind: 'discard', result: failed })
     const counts = { attempts: task.attempts, outsideRuns: this.outsideRuns.of(seq) || undefined }
-    if (result !== undefined) this.effects.push({ kind: 'deliver', result: { ...result, ...counts } })
+    if (result !== undefined)
+      this.effects.push({ kind: 'deliver', result: { ...result, ...counts, ...(earlier && { earlier }) } })
     if (result === undefined || !this.unacknowledged.has(seq)) this.locks.releaseAll(seq)
     if (this.spec.checkpoint !== undefined) this.effects.push({ kind: 'done', command: task.command })
     for (const machine of task.holders) {

@@ -46,9 +46,9 @@ export function withRemoteHint(result: CommandResult): CommandResult {
   return { ...result, notes: [...(result.notes ?? []), hint] }
 }
 
-export function describeFailure({ failure, error, exitCode, stderr }: CommandResult): string {
+export function describeFailure({ failure, error, exitCode, ownExitCode, stderr }: CommandResult): string {
   const line = errorLine(inlineText(stderr))
-  return failure?.message ?? error ?? `exit code ${exitCode}${line === '' ? '' : `: ${line}`}`
+  return failure?.message ?? error ?? `exit code ${ownExitCode ?? exitCode}${line === '' ? '' : `: ${line}`}`
 }
 
 /** Whether it has done more than append, which other commands see only after the job, and create empty lock files. */
@@ -60,8 +60,9 @@ export function hasVisibleChanges({ changes, fileAccesses }: CommandResult): boo
   })
 }
 
-export function contentsOf({ stdout, stderr, replies, changes }: CommandResult): ContentRef[] {
+export function contentsOf({ stdout, stderr, replies, changes, earlier }: CommandResult): ContentRef[] {
   return [
+    ...(earlier === undefined ? [] : contentsOf(earlier)),
     stdout,
     stderr,
     ...(replies === undefined ? [] : [replies]),

@@ -12,7 +12,8 @@ import {
   type CommandSpec,
   INTERRUPT_GRACE_MS,
   isTrial,
-  type RunningOutput
+  type RunningOutput,
+  withOkCodes
 } from '../../model/command.ts'
 import { errorView, NightshiftError } from '../../model/errors.ts'
 import {
@@ -356,7 +357,8 @@ export class RunningCommandJob {
 
   #takeResult(member: JobMember, sent: CommandResult, busyMs: number): void {
     const { machine } = member
-    const result = this.#remote.settle(member, sent)
+    // workers of release 0.6 do not apply the job's exit codes
+    const result = this.#remote.settle(member, withOkCodes({ ...sent, earlier: undefined }, this.spec.okCodes))
     if (result === undefined) {
       member.to.send({ type: 'forget', seqs: [sent.seq] })
       return this.#scheduler.returned(machine, [sent.seq])

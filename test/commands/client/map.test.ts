@@ -290,3 +290,41 @@ it('serves map over HTTP to the owner, and to no API key', async () => {
   const other = await connect({ url: client.url, key })
   await expect(other.post('/v1/computing/map', body)).rejects.toMatchObject({ code: 'NS_E_FORBIDDEN' })
 })
+
+describe.each([
+  ['in a transaction', {}],
+  ['in place', { inPlace: true }],
+  ['isolated', { isolated: true }]
+])('exit codes %s', (_, mode) => {
+  it('mean success if they are named, and only then', async () => {
+    const request = { command: 'echo {} >{}.out; exit {}', values: [0, 10, 20, 30], okCodes: [10, 20], ...mode }
+    const { map, tree } = await project({}, request)
+    const { results, succeeded } = await map()
+    expect(results.map(it => [it.exitCode, it.succeeded])).toEqual([
+      [0, false],
+      [10, true],
+      [20, true],
+      [30, false]
+    ])
+    expect([succeeded, tree()['20.out']]).toEqual([2, '20\n'])
+    expect((await map({ resume: 'succeeded' })).skipped).toBe(2)
+  })
+})
+
+it.each([false, true])('keeps the output of a try that a later success replaced; isolated: %s', async isolated => {
+  // Half of the tries find something. That none of the first 30 does has a chance of one in a billion.
+  const search = 'if [ $((RANDOM % 2)) = 0 ]; then echo "find {}" | tee {}.out; seq 99999 >big; exit 14; fi; : >{}.out'
+  const { map, tree } = await project({}, { command: search, values: numbers(30), tries: 60, isolated })
+  const { notices, succeeded } = await map()
+  expect([succeeded, new Set(Object.values(tree()))]).toEqual([30, new Set([''])])
+  expect(notices.join()).toMatch(/had exited with 14.*--ok-codes/)
+  const [dir = ''] = /\/\S+\/earlier-tries\/\S+$/.exec(notices.find(text => text.includes('earlier-tries')) ?? '') ?? []
+  expect(readdirSync(dir)).not.toEqual([])
+  for (const name of readdirSync(dir)) {
+    const [, seq] = /^command-(\d+)-try-\d+$/.exec(name) ?? []
+    const found = `find ${seq}\n`
+    expect(treeOf(join(dir, name))).toMatchObject({ stdout: found, [`files/${seq}.out`]: found })
+    expect(statSync(join(dir, name, 'files/big')).size).toBe(588_888)
+  }
+  rmSync(dir, { recursive: true })
+})

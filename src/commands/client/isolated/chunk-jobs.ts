@@ -252,6 +252,7 @@ export class ChunkJobs<C extends FilledCommand> {
     const app = await mapApp(manifest, chunks, base, {
       token,
       tries,
+      okCodes: request.okCodes,
       timeoutS: request.timeoutS,
       clock: !allowsUntrustedWorkers(request),
       env: Object.fromEntries(names.map(variable => [variable, env[variable] ?? '']))

@@ -87,6 +87,7 @@ export interface RunSettings {
   /** ends the output of each attempt: nothing else may print it */
   readonly token: string
   readonly tries: number
+  readonly okCodes?: readonly number[] | undefined
   readonly timeoutS?: number | undefined
   /** results may contain run times, because they are not compared */
   readonly clock: boolean
@@ -119,7 +120,7 @@ export async function mapApp(
 }
 
 function settingsText(
-  { token, tries, timeoutS, clock, env }: RunSettings,
+  { token, tries, okCodes = [0], timeoutS, clock, env }: RunSettings,
   base: readonly LocalFile[],
   { platform_config: { checkpoint } }: Manifest
 ): string {
@@ -128,6 +129,7 @@ function settingsText(
     `token=${token}`,
     `page=${PAGE_CHUNKS}`,
     `tries=${tries}`,
+    `ok_codes='${okCodes.join(' ')}'`,
     `limit=${timeoutS ?? ''}`,
     `clock=${clock ? 'yes' : ''}`,
     `saves=${checkpoint === undefined ? '' : 'yes'}`,

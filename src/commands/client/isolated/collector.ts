@@ -2,14 +2,16 @@ import { createHash } from 'node:crypto'
 import { delimiter, isAbsolute, join, normalize } from 'node:path'
 import { createSemaphore } from '../../../util/limits/semaphore.ts'
 import type { ApiClient } from '../../../sdk/client/api-client.ts'
-import type { FileRange } from '../../../fs/operations.ts'
+import { type FileRange, readRange } from '../../../fs/operations.ts'
 import type { ChunkResult } from '../../../model/block.ts'
+import { withOkCodes } from '../../../model/command.ts'
 import { errorMessage, NightshiftError } from '../../../model/errors.ts'
 import { excessOfPaths, type FileRef } from '../../../model/files.ts'
 import { LIMITS } from '../../../model/limits.ts'
 import { defuseGitPath } from '../../../model/paths.ts'
 import { collectBytes } from '../../../util/byte-queue.ts'
 import { autoLoadedIn } from '../../../sdk/auto-loaded.ts'
+import { keepEarlierTry } from '../earlier-tries.ts'
 import { NO_RESULT, type RecordedJob } from '../journal.ts'
 import { FROM_OTHERS } from '../notices.ts'
 import type { CommandSession } from '../session.ts'
@@ -24,7 +26,7 @@ import { changedDefaults } from '../../../util/changed-defaults.ts'
 
 /** See runner.sh for the layout of a result. */
 const METADATA = /^\.nightshift\/([^/]+)$/
-const LATER_COMMAND_FILE = /^\.nightshift\/(\d+)\/(.+)$/s
+const LATER_COMMAND_FILE = /^\.nightshift\/(\d+(?:-\d+)?)\/(.+)$/s
 const MAX_METADATA_BYTES = 16 * 1024 ** 2
 const MAX_NAME_BYTES = 1024
 
@@ -76,14 +78,28 @@ export class Collector<C extends FilledCommand> {
       try {
         for (const [i, task] of tasks.entries()) {
           session.signal.throwIfAborted()
-          const { exitCode = NO_RESULT, tries = 0, runMs = 0 } = unpacked.endings[i] ?? {}
-          const [stdout, stderr] = [await this.#spoolLast(out, tries), await this.#spoolLast(err, tries)]
+          const { exitCode: ownCode = NO_RESULT, tries = 0, runMs = 0, earlierCodes = [] } = unpacked.endings[i] ?? {}
+          const exit = withOkCodes({ exitCode: ownCode }, this.#request.okCodes)
+          const { exitCode } = exit
+          for (let number = 1; number < tries; number++) {
+            const printed = { stdout: await this.#spool(out), stderr: await this.#spool(err) }
+            if (exitCode !== 0 || session.hasResult(task)) continue
+            const files = unpacked.outputs.get(`${i}-${number}`) ?? []
+            await keepEarlierTry(session.context, task, {
+              number,
+              exitCode: earlierCodes[number - 1] ?? NO_RESULT,
+              stdout: printed.stdout === undefined ? [] : readRange(printed.stdout),
+              stderr: printed.stderr === undefined ? [] : readRange(printed.stderr),
+              files: files.map(file => ({ path: file.path, read: () => this.#download(client, file) }))
+            })
+          }
+          const [stdout, stderr] = tries > 0 ? [await this.#spool(out), await this.#spool(err)] : []
           if (session.hasResult(task)) continue
           this.runMs.push(runMs)
           const advice = exitCode === 0 ? undefined : await failureAdvice(this.#request, task.command, [stderr, stdout])
           if (advice !== undefined) session.context.notices.line(advice)
-          const ending = { exitCode, tries, runMs, startedAt: Date.now() - runMs, isUntrusted, stdout, stderr }
-          await this.#changes(client, task, unpacked.outputs.get(i) ?? [], declared, origin === 'untrusted')
+          const ending = { ...exit, tries, runMs, startedAt: Date.now() - runMs, isUntrusted, stdout, stderr }
+          await this.#changes(client, task, unpacked.outputs.get(`${i}`) ?? [], declared, origin === 'untrusted')
             .then(async changes => await session.take(task, { ending, origin, changes }))
             .catch(error => this.#noteProblem([task], error))
         }
@@ -143,19 +159,18 @@ export class Collector<C extends FilledCommand> {
         'isolated commands return only regular files: symlinks and removals were left out'
       )
     const programs = new Set(metadata.has('programs') ? (await text('programs')).split('\n') : [])
-    const outputs = new Map<number, OutputFile[]>()
+    const outputs = new Map<string, OutputFile[]>()
     for (const file of files) {
       if (file.path.length > 4 * MAX_NAME_BYTES) throw unusable('has a path that is too long')
-      const [, index = 0, path = file.path] = LATER_COMMAND_FILE.exec(file.path) ?? []
+      const [, index = '0', path = file.path] = LATER_COMMAND_FILE.exec(file.path) ?? []
       const output = { ...file, path: normalize(path), isExecutable: programs.has(file.path) }
-      if (outputs.get(Number(index))?.push(output) === undefined) outputs.set(Number(index), [output])
+      if (outputs.get(index)?.push(output) === undefined) outputs.set(index, [output])
     }
     return { outputs, out: required('out'), err: required('err'), endings: parseExitRecords(await text('ends')) }
   }
 
-  async #spoolLast(reader: DelimitedOutputReader, tries: number): Promise<FileRange | undefined> {
-    for (let i = 1; i < tries; i++) for await (const _ of reader.next()) continue
-    return tries > 0 ? await this.#session.context.journal.spool({ read: () => reader.next() }) : undefined
+  async #spool(reader: DelimitedOutputReader): Promise<FileRange | undefined> {
+    return await this.#session.context.journal.spool({ read: () => reader.next() })
   }
 
   async #changes(

@@ -4,6 +4,8 @@ export interface RunnerExitRecord {
   readonly exitCode: number
   readonly tries: number
   readonly runMs: number
+  /** of the tries before the last */
+  readonly earlierCodes: readonly number[]
 }
 
 /** Above any configurable count. An untrusted worker may report any number. */
@@ -16,7 +18,10 @@ export function parseExitRecords(text: string): readonly RunnerExitRecord[] {
     const [seq, exitCode, tries, start, end] = line.split(' ').map(Number)
     if (seq === undefined || exitCode === undefined || tries === undefined || start === undefined || end === undefined)
       continue
-    last.set(seq, { seq, exitCode, tries: Math.min(tries, MAX_TRIES), runMs: Math.max(0, end - start) * 10 })
+    const before = last.get(seq)
+    const earlierCodes = before === undefined ? [] : [...before.earlierCodes, before.exitCode].slice(0, MAX_TRIES)
+    const runMs = Math.max(0, end - start) * 10
+    last.set(seq, { seq, exitCode, tries: Math.min(tries, MAX_TRIES), runMs, earlierCodes })
   }
   return [...last.values()]
 }

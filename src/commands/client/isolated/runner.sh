@@ -1,6 +1,6 @@
 # Runs the commands of one chunk of an isolated "nightshift map". It is POSIX shell, because nearly every image has that.
 # Each attempt of each command starts in a fresh directory. The result has the files of the first command at its top,
-# those of command N in .nightshift/N/, and the runner's metadata in .nightshift/.
+# those of command N in .nightshift/N/, those of its failed try T in .nightshift/N-T/, and the runner's metadata in .nightshift/.
 #
 # chunks.ts generates the two sourced files, which set some of the variables and use others.
 # shellcheck shell=sh source=/dev/null disable=SC2034,SC2154
@@ -40,7 +40,7 @@ parent() {
 }
 
 # A command's function "files" calls the next four twice: with step=stage before it, and with step=clean after it.
-# After a restart, step=resume takes the place of the first.
+# After a restart, step=resume takes the place of the first. After a failed try, step=discard takes that of the second.
 
 # input PATH MODE READER...: a file that is part of the result only if its content changes
 input() {
@@ -53,7 +53,7 @@ input() {
     "$@" >"./$file" && touch -t 200001010000 "./$file" || exit 1
     [ "$mode" = - ] || chmod +x "./$file"
   elif [ ! -e "./$file" ]; then
-    : >"$meta/partial"
+    [ "$step" = discard ] || : >"$meta/partial"
   elif "$@" 2>/dev/null | cmp -s - "./$file" 2>/dev/null; then
     rm -f "./$file"
   fi
@@ -64,7 +64,7 @@ linked() {
   if [ "$step" = stage ]; then
     parent "$1"
     ln -s "$app/files/$2" "./$1" || exit 1
-  elif [ "$step" = clean ] && [ -L "./$1" ]; then
+  elif [ "$step" != resume ] && [ -L "./$1" ]; then
     rm -f "./$1"
   fi
 }
@@ -76,7 +76,7 @@ directory() {
 # feed [FIRST_BYTE SIZE]: standard input
 feed() {
   stdin=$meta/stdin
-  if [ "$step" != clean ]; then slice "$@" >"$stdin" || exit 1; else rm "$stdin"; fi
+  case $step in clean | discard) rm "$stdin" ;; *) slice "$@" >"$stdin" || exit 1 ;; esac
 }
 
 # Hundredths of a second since boot. Results that are compared must have no times.
@@ -159,6 +159,10 @@ note_progress() {
   : >>"$meta/out" && echo "$try $(($(wc -c <"$meta/out")))" >"$top/running" || exit 1
 }
 
+succeeded() {
+  case " $ok_codes " in *" $code "*) ;; *) return 1 ;; esac
+}
+
 start_afresh() {
   cd "$app" && chmod -R u+rwX "$top" && rm -rf "$work" "$meta" "$top/running" && mkdir "$meta" || exit 1
   try=1 step=stage
@@ -189,7 +193,7 @@ run() {
     code=$?
     [ -z "$state" ] || end_part
     # The checkpoint may be at fault, and a run without interruption would not have failed.
-    if [ "$step" = resume ] && [ "$code" -ne 0 ] && [ ! -e "$top/afresh" ]; then
+    if [ "$step" = resume ] && ! succeeded && [ ! -e "$top/afresh" ]; then
       : >"$top/afresh"
       start_afresh
       continue
@@ -198,10 +202,15 @@ run() {
     printf '\n%s\n' "$token" >>"$meta/out" || exit 1
     printf '\n%s\n' "$token" >>"$meta/err" || exit 1
     echo "$PARALLEL_SEQ $code $try $start $time" >>"$meta/ends" || exit 1
-    if [ "$code" -eq 0 ] || [ "$try" -ge "$tries" ]; then break; fi
+    if succeeded || [ "$try" -ge "$tries" ]; then break; fi
+    chmod -R u+rwX "$work" || exit 1
+    step=discard
+    files
+    find . ! -type f ! -type d -exec rm -f {} +
+    cd "$app" && mv "$work" "$meta/$index-$try" || exit 1
     try=$((try + 1)) step=stage
-    cd "$app" && chmod -R u+rwX "$work" && rm -rf "$work" || exit 1
   done
+  succeeded || rm -rf "$meta/$index"-*/
   # Another machine may have the instruction, the memory or the speed that this one lacks.
   if [ "$code" -gt 128 ] || { [ -n "$limit" ] && [ "$code" -eq 124 ]; }; then : >"$meta/killed"; fi
   step=clean
