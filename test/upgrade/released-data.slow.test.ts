@@ -51,14 +51,18 @@ it.each(RELEASES)(
     const ofUsers = ({ accounts }: any) => (accounts as { id: string }[]).filter(({ id }) => /^(user:|mint)/.test(id))
     const balance = 'wallet balance --data coordinator'
     // Since 0.4, the holds of running chunks grow with the clock, which moves the owner's funds into escrow.
-    const withEscrow = (answer: any) => ({
-      others: ofUsers(answer).filter(({ id }) => id !== 'user:local'),
-      owner: (answer.accounts as { id: string; balance: string }[])
-        .filter(({ id }) => /^(user:local|escrow:)/.test(id))
-        .reduce((sum, account) => sum + parseByc(account.balance), 0n)
-    })
-    const fundsOf = ['7e27023', '2ca80cbd', '1d3daaf0'].includes(commit) ? ofUsers : withEscrow
-    expect(fundsOf(await cli(balance))).toMatchObject(fundsOf(answers[balance]))
+    const [found, released] = [await cli(balance), answers[balance]]
+    if (['7e27023', '2ca80cbd', '1d3daaf0'].includes(commit)) expect(ofUsers(found)).toMatchObject(ofUsers(released))
+    else {
+      const others = (answer: any) => ofUsers(answer).filter(({ id }) => id !== 'user:local')
+      const owners = [found, released].map(({ accounts }) =>
+        (accounts as { id: string; balance: string }[]).filter(({ id }) => /^(user:local|escrow:)/.test(id))
+      )
+      const [now = 0, before = 0] = owners.map(own => Number(own.reduce((sum, it) => sum + parseByc(it.balance), 0n)))
+      expect(others(found)).toMatchObject(others(released))
+      // each balance is rounded to nine decimals, which are 3.6 units
+      expect(Math.abs(now - before)).toBeLessThanOrEqual(2 * owners.flat().length)
+    }
     for (const id of [jobs.finished, jobs.failed]) {
       const { state, chunks, cost, executions, receipt, createdAt } = answers[`job describe ${id} --data coordinator`]
       expect(await api.job(id)).toMatchObject({ state, chunks, cost, executions, receipt, createdAt })

@@ -46,7 +46,10 @@ export async function outputSurface(root: string): Promise<Surface> {
     // A usage error means that this release has no such command or route.
     if (json?.error?.code === 'NS_E_USAGE') return json
     const code = json?.error === undefined ? [] : [`error ${json.error?.code}`]
-    surface.set(name, [`status ${status}`, ...code, ...pathsOf(json, '').filter(path => !VOLATILE.test(path))])
+    // A worker's status lists a job for a few seconds after its last task.
+    const isLingering = (path: string): boolean => json?.allowance !== undefined && path.startsWith('.jobs[]')
+    const paths = pathsOf(json, '').filter(path => !VOLATILE.test(path) && !isLingering(path))
+    surface.set(name, [`status ${status}`, ...code, ...paths])
     return json
   }
   const run = async (line: string): Promise<any> => {
