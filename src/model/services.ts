@@ -54,6 +54,9 @@ export interface BlobStore {
   delete: (sha256: string) => Promise<void>
 }
 
+/** What a step needs of a store. For a chunk of a direct job, that is its window and its buckets. */
+export type ChunkStore = Pick<BlobStore, 'has' | 'size' | 'content' | 'put'>
+
 export interface BlobRef {
   readonly sha256: string
   readonly size: number

@@ -5,7 +5,6 @@ import { finishCoordinatorTurn, handleCoordinatorEvent } from '../coordinator/co
 import type { CoordinatorEvent } from '../coordinator/events.ts'
 import type { LoadExtension } from '../coordinator/extension.ts'
 import { BlockRegistry } from '../coordinator/io/block-registry.ts'
-import { grantInput, windowedInput } from '../coordinator/io/buckets/direct-input.ts'
 import { imageBlobStore, jobsWithInput } from '../coordinator/io/content/job-content.ts'
 import { JobContentLocks } from '../coordinator/io/content/job-locks.ts'
 import { contentOfLeases, secretsOfLeases } from '../coordinator/io/content/served-content.ts'
@@ -14,6 +13,7 @@ import { EffectRunner } from '../coordinator/io/effect-runner.ts'
 import { ImageCredentials } from '../coordinator/io/image-credentials.ts'
 import { imagesInUse } from '../coordinator/io/job-images.ts'
 import { JobListeners } from '../coordinator/io/job-logs.ts'
+import { JobStorages } from '../coordinator/io/buckets/job-storages.ts'
 import { RevealInbox } from '../coordinator/io/reveal-inbox.ts'
 import { StepProgress } from '../coordinator/io/step-progress.ts'
 import { Turn } from '../coordinator/turn.ts'
@@ -151,7 +151,10 @@ async function openStorage({ options, opened, state, database, stored }: Coordin
   opened.add('connections', parts.connections)
   const secrets: CoordinatorIo['secrets'] = async (user, ids) => await parts.secrets.variables(user, ids)
   const archive = await openJournalArchive(archiveDirs(dataDir), message => log.warn({}, message))
-  const transfers = new TransferDelegate(log, async (worker, sha256) => await grantInput(later.io(), worker, sha256))
+  const transfers = new TransferDelegate(
+    log,
+    async (worker, sha256) => await later.io().storage.leased(worker, sha256)?.grant()
+  )
   return { store, blobs, routers, serviceOptions, parts, secrets, archive, transfers }
 }
 
@@ -183,7 +186,7 @@ function transportOptions(
       (state.reputations.get(peer)?.passes ?? 0) > 0,
     isHeldUp: () => later.loop().isHeldUp,
     authorize,
-    granted: (peer, sha256) => windowedInput(later.io(), peer, sha256),
+    granted: (peer, sha256) => later.io().storage.leased(peer, sha256),
     buckets: transfers,
     tracker,
     joins: () => later.service?.joinTokens,
@@ -226,7 +229,7 @@ function ioOf(data: CoordinatorData, storage: Storage, later: Later): Coordinato
   const credentials = new ImageCredentials(join(dataDir, 'image-credentials.json'))
   const changes = new JobListeners()
   const reserve = new DiskReserve(dataDir)
-  return {
+  const io: Omit<CoordinatorIo, 'storage'> = {
     state,
     store,
     reserve,
@@ -250,6 +253,7 @@ function ioOf(data: CoordinatorData, storage: Storage, later: Later): Coordinato
     hasAllContent: user => user === state.config.user || later.service?.people.isAdmin(user) === true,
     referencedBlocks: () => later.service?.orders.referencedBlocks(),
     locks,
+    limiters: new Map(),
     clock: systemClock,
     random: systemRandom,
     log,
@@ -258,6 +262,7 @@ function ioOf(data: CoordinatorData, storage: Storage, later: Later): Coordinato
     flushed: async () => await later.loop().flushed(),
     caughtUp: async () => await later.loop().caughtUp()
   }
+  return { ...io, storage: new JobStorages(io) }
 }
 
 function startLoop({ options, opened, fail }: CoordinatorData, io: CoordinatorIo): CoordinatorLoop {

@@ -1,5 +1,5 @@
 import { win32 } from 'node:path'
-import type { OpenedLocation } from '../coordinator/io/coordinator-io.ts'
+import type { OpenedLocation } from '../coordinator/io/storage-io.ts'
 import { isRemote, kindOf } from '../model/address.ts'
 import type { DataLocation } from '../model/block.ts'
 import { NightshiftError } from '../model/errors.ts'

@@ -74,7 +74,13 @@ it("a member's container stops running once approval is revoked", async () => {
   job.chunks.push({ input: await bench.put('input') } as unknown as Chunk)
   bench.io.state.jobs.set(ID, job)
   for (const exposure of [undefined, CONTAINERS_NOT_OPTED_IN])
-    await runReference(ioWith(exposure), job, { jobId: ID, chunk: 0, epoch: 1 }, new AbortController().signal)
+    await runReference(
+      ioWith(exposure),
+      job,
+      bench.io.blobs,
+      { jobId: ID, chunk: 0, epoch: 1 },
+      new AbortController().signal
+    )
   expect(run).toHaveBeenCalledOnce()
 })
 

@@ -8,6 +8,7 @@ import { imageBlobStore } from '../../src/coordinator/io/content/job-content.ts'
 import { JobContentLocks } from '../../src/coordinator/io/content/job-locks.ts'
 import { ImageCredentials } from '../../src/coordinator/io/image-credentials.ts'
 import { JobListeners, JobLogs } from '../../src/coordinator/io/job-logs.ts'
+import { JobStorages } from '../../src/coordinator/io/buckets/job-storages.ts'
 import { StepProgress } from '../../src/coordinator/io/step-progress.ts'
 import { newJob } from '../../src/coordinator/jobs.ts'
 import { freshState } from '../../src/coordinator/restore.ts'
@@ -56,7 +57,7 @@ export class Bench {
     const credentials = new ImageCredentials(join(dir, 'image-credentials.json'))
     const clock = { now: () => this.now }
     const locks = new JobContentLocks(clock)
-    this.io = {
+    const io: Omit<CoordinatorIo, 'storage'> = {
       state: freshState(
         { signer: namedSigner('coordinator'), bootId: '0'.repeat(32) },
         1,
@@ -96,6 +97,7 @@ export class Bench {
       committedFiles: () => Promise.reject(new Error('there are no command jobs')),
       logs: this.#logs,
       locks,
+      limiters: new Map(),
       clock,
       random: new SeededRandom(1),
       log: createLogger('silent'),
@@ -107,6 +109,7 @@ export class Bench {
       flushed: () => Promise.resolve(),
       caughtUp: () => Promise.resolve()
     }
+    this.io = { ...io, storage: new JobStorages(io) }
   }
 
   static async open(): Promise<Bench> {

@@ -1,5 +1,5 @@
 import type { BlobRef } from '../../model/services.ts'
-import { findDirectInput, findDirectResult, type JobFile } from '../io/buckets/job-data.ts'
+import type { JobFile } from '../io/job-storage.ts'
 import type { CoordinatorIo } from '../io/coordinator-io.ts'
 import { isContentOf, recordUpload } from '../io/content/user-content.ts'
 
@@ -68,9 +68,12 @@ export class ContentAccess {
       .filter(({ record }) => record.direct !== undefined && (record.user === user || io.hasAllContent(user)))
       .sort((a, b) => b.record.createdAt - a.record.createdAt)
     const failures: unknown[] = []
-    for (const find of [findDirectResult, findDirectInput])
+    for (const kind of ['result', 'input'] as const)
       for (const job of jobs) {
-        const found = await find(io, job, sha256).catch((error: unknown) => void failures.push(error))
+        const found = await io.storage
+          .of(job)
+          .findOutside(kind, sha256)
+          .catch((error: unknown) => void failures.push(error))
         if (found !== undefined) return found
       }
     if (failures.length > 0) throw failures[0]

@@ -7,7 +7,6 @@ import type { BlobRef } from '../../model/services.ts'
 import type { CoordinatorIo } from '../io/coordinator-io.ts'
 import type { PartialResult } from '../../model/partial-result.ts'
 import { partialResult } from '../io/partial-result.ts'
-import { findDirectResult, readResult } from '../io/buckets/job-data.ts'
 import type { Job } from '../job-state.ts'
 import { findJob } from '../jobs.ts'
 
@@ -41,7 +40,7 @@ interface StoredJobs {
 export function storedFiles(io: CoordinatorIo, jobs: StoredJobs): JobFiles {
   function* entriesOf(job: Job, files: readonly JobOutputFile[]): Generator<ArchiveEntry> {
     for (const { path, size, sha256, isExecutable } of files)
-      yield { path: defuseGitPath(path), size, isExecutable, open: () => readResult(io, job, sha256) }
+      yield { path: defuseGitPath(path), size, isExecutable, open: () => io.storage.of(job).read(sha256) }
   }
   return {
     list: async id => async () => await jobs.grantOutputs(id),
@@ -52,7 +51,7 @@ export function storedFiles(io: CoordinatorIo, jobs: StoredJobs): JobFiles {
       const job = io.state.jobs.get(id)
       const size = job && (await io.blobs.size(sha256))
       if (size !== undefined) return { size, read: () => io.blobs.open(sha256) }
-      const found = job && (await findDirectResult(io, job, sha256))
+      const found = job && (await io.storage.of(job).findOutside('result', sha256))
       if (found !== undefined) return found
       throw new NightshiftError('NS_E_BLOB_MISSING', `job ${id} has no output ${path} any more`)
     },

@@ -21,9 +21,7 @@ import type { InputFile, Task } from '../../model/task.ts'
 import { collectBytes } from '../../util/byte-queue.ts'
 import type { Job } from '../job-state.ts'
 import { CUTS, RESULTS } from '../tables.ts'
-import { stageAll, stagedAmong } from './buckets/direct-results.ts'
-import { directResultSize, readResult } from './buckets/job-data.ts'
-import { windowOf } from './buckets/window.ts'
+import { stagedAmong } from './buckets/window-results.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import type { StepContent } from './content/job-locks.ts'
 import { writeOutputs } from './content/output-list.ts'
@@ -47,8 +45,7 @@ interface AssembleContext {
 /** Assembles the decided results and stores the output with its file list. Failed chunks contribute no files. */
 export async function assembleJob(io: CoordinatorIo, job: Job, signal: AbortSignal): Promise<Assembled> {
   const { record } = job
-  const window = windowOf(io, job)
-  if (window !== undefined) await stageAll(io, window, signal)
+  await io.storage.of(job).flush(signal)
   return await assembleResults(io, job, resultSet(io, job), signal, async files => {
     // the user may be downloading results that are also output files
     await grantContentAccess(io, record, 'kept', files)
@@ -153,7 +150,7 @@ export function resultSet(io: CoordinatorIo, job: Job): ResultSet {
   return {
     chunkCount: job.record.chunkCount,
     chunks: () => readResults(io, job),
-    open: file => readResult(io, job, file.sha256)
+    open: file => io.storage.of(job).read(file.sha256)
   }
 }
 
@@ -249,7 +246,7 @@ export class OutputCollector implements OutputSink {
     this.#signal = signal
     this.#maxChars = maxChars
     const job = io.state.jobs.get(jobId)
-    this.#directSize = async sha256 => job && (await directResultSize(io, job, sha256))
+    this.#directSize = async sha256 => job && (await io.storage.of(job).outsideSize(sha256))
   }
 
   async write(path: string, data: AsyncIterable<Uint8Array>, { isExecutable }: OutputMode = {}): Promise<void> {

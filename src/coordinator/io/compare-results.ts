@@ -4,10 +4,10 @@ import { type ComparedFile, type ThroughSandbox } from '../../data/compare/throu
 import { hasShell } from '../../model/block.ts'
 import type { FileRef } from '../../model/files.ts'
 import { LIMITS } from '../../model/limits.ts'
+import type { ChunkStore } from '../../model/services.ts'
 import type { ResultsChecked } from '../events.ts'
 import type { Job } from '../job-state.ts'
 import { compareSettingsOf } from '../../model/job-comparison.ts'
-import { readResult } from './buckets/job-data.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { engineLimits } from './run-engine.ts'
 import { runBlock } from './run-block.ts'
@@ -25,6 +25,7 @@ const MIN_TIMEOUT_S = 60
 export async function compareStoredResults(
   io: CoordinatorIo,
   job: Job,
+  store: ChunkStore,
   chunk: number,
   [baseline = [], other = []]: readonly (readonly FileRef[])[],
   signal: AbortSignal
@@ -34,11 +35,11 @@ export async function compareStoredResults(
   if (executor === undefined) return { text: 'it has no sandbox for programs of the machine' }
   const settings = compareSettingsOf(spec)
   const limits = engineLimits(Math.max(MIN_TIMEOUT_S, spec.config.taskTimeout))
-  const printed = io.locks.openStep(id, io.blobs)
+  const printed = io.locks.openStep(id, store)
   try {
     const sandbox = throughSandbox(io, job, chunk, printed, signal)
     const run = { id: `${id}-compare-${chunk}`, executor, sandbox, settings, limits, signal }
-    const comparison = await runComparator(run, await withContent(io, baseline), await withContent(io, other))
+    const comparison = await runComparator(run, await withContent(store, baseline), await withContent(store, other))
     const severity = comparison.largest[0]?.severity ?? 'yes'
     return { verdict: severity === 'different' ? 'no' : severity, comparison }
   } finally {
@@ -46,8 +47,8 @@ export async function compareStoredResults(
   }
 }
 
-async function withContent({ blobs }: CoordinatorIo, files: readonly FileRef[]): Promise<readonly ComparedFile[]> {
-  return (await blobInputs(files, blobs)).map((input, i) => ({ ...input, sha256: files[i]?.sha256 ?? '' }))
+async function withContent(store: ChunkStore, files: readonly FileRef[]): Promise<readonly ComparedFile[]> {
+  return (await blobInputs(files, store)).map((input, i) => ({ ...input, sha256: files[i]?.sha256 ?? '' }))
 }
 
 function throughSandbox(
@@ -79,7 +80,7 @@ function throughSandbox(
       }),
     keep: async ({ path, data }) => {
       const { size, sha256 } = await printed.put(data, { signal })
-      return { path, size, sha256, content: await io.blobs.content(sha256) }
+      return { path, size, sha256, content: await printed.store.content(sha256) }
     }
   }
 }
@@ -96,7 +97,7 @@ export async function logIgnoredFiles(
   for (const { path, size, sha256 } of files.filter(file => isIgnored(file.path)).slice(0, MAX_LOGGED_FILES)) {
     const parts: Uint8Array[] = []
     let bytes = 0
-    for await (const part of readResult(io, job, sha256)) {
+    for await (const part of io.storage.of(job).read(sha256)) {
       parts.push(Buffer.from(part))
       bytes += part.length
       if (bytes >= LIMITS.attemptLogBytes) break

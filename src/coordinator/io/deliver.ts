@@ -8,7 +8,6 @@ import { defuseGitPath } from '../../model/paths.ts'
 import { inParallel } from '../../util/in-parallel.ts'
 import { createSemaphore } from '../../util/limits/semaphore.ts'
 import type { Job } from '../job-state.ts'
-import { Staging } from './buckets/staging.ts'
 import { readOutputs } from './content/output-list.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { Destination } from './destination.ts'
@@ -26,7 +25,8 @@ export async function deliverOutputs(io: CoordinatorIo, job: Job, signal: AbortS
   await deliver(io, job, spec.dataDestination, signal).finally(release)
 }
 
-async function deliver(io: CoordinatorIo, { record }: Job, destination: DataLocation, signal: AbortSignal) {
+async function deliver(io: CoordinatorIo, job: Job, destination: DataLocation, signal: AbortSignal) {
+  const { record } = job
   const { id, user } = record
   // sanitize the names, since a bucket may be mounted or copied to a directory
   const outputs = (await readOutputs(io.store, record)).map(file => ({ ...file, path: defuseGitPath(file.path) }))
@@ -43,7 +43,7 @@ async function deliver(io: CoordinatorIo, { record }: Job, destination: DataLoca
       signal: stop
     })
   }
-  const staging = record.direct && new Staging(io, record)
+  const { staging } = io.storage.of(job)
   if (staging !== undefined && outputs.some(({ path }) => path.startsWith(`${STAGING_DIR}/`)))
     throw new NightshiftError('NS_E_OUTPUT_UNWRITABLE', `the app writes to ${STAGING_DIR}/, which --direct reserves`, {
       remedy: `submit the job again with --reuse ${id} --no-direct`

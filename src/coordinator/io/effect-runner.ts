@@ -2,6 +2,7 @@ import { expectManyListeners } from '#timers'
 import { createSemaphore, type Semaphore } from '../../util/limits/semaphore.ts'
 import { asNightshiftError, errorView, NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
+import type { ChunkStore } from '../../model/services.ts'
 import { jobFinal } from '../../model/states.ts'
 import { attemptKey } from '../../model/task.ts'
 import type { Message } from '../../protocol/control.ts'
@@ -11,10 +12,7 @@ import type { CoordinatorEffect } from '../effects.ts'
 import type { Job } from '../job-state.ts'
 import type { Turn } from '../turn.ts'
 import { assembleJob } from './assemble.ts'
-import { feedWindow, prepareLease } from './buckets/direct-input.ts'
-import { awaitSpaceForRun, drainWindow, withChunkContent } from './buckets/direct-results.ts'
 import { removeStagingAreas } from './buckets/staging.ts'
-import { removeWindows, stopWindows, windowOf } from './buckets/window.ts'
 import { CheckpointTransfers } from './checkpoint-transfers.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { removeJobContent, collectContentGarbage } from './content/job-content.ts'
@@ -26,7 +24,7 @@ import { runReference, runResultChecker } from './reference-run.ts'
 import { deliverOutputs } from './deliver.ts'
 import { fetchInput } from './fetch-input.ts'
 import { fetchResultFiles, readPaidChunks } from './result-files.ts'
-import { limiterOf } from './user-permits.ts'
+import { acquireUserPermit } from './user-permits.ts'
 import { logIgnoredFiles } from './compare-results.ts'
 import { rest } from '../../util/time-slicing.ts'
 
@@ -78,12 +76,13 @@ export class EffectRunner {
     const reason = new NightshiftError('NS_E_ABORTED', 'the coordinator is shutting down')
     this.#closing.abort(reason)
     for (const steps of this.#steps.values()) steps.abort(reason)
-    await Promise.allSettled([...this.#work, stopWindows(this.#io)])
+    await Promise.allSettled([...this.#work, this.#io.storage.stopAll()])
   }
 
   /** Inlines a small chunk in its lease to save a fetch. */
   async #inlineInput(peer: string, { lease }: Message): Promise<void> {
-    if (lease !== undefined) prepareLease(this.#io, peer, lease)
+    const { state, storage } = this.#io
+    if (lease !== undefined) storage.direct(state.jobs.get(lease.attempt?.jobId ?? ''))?.input.prepareLease(peer, lease)
     const input = lease?.input
     if (input === undefined || input.size > LIMITS.inlineBytes || input.size === 0) return
     const content = await this.#io.blobs.content(hex(input.sha256)).catch(() => undefined)
@@ -142,9 +141,10 @@ export class EffectRunner {
           effect.attempt.jobId,
           async (job, signal) => {
             if (effect.delayMs !== undefined) await rest(effect.delayMs)
-            await awaitSpaceForRun(io, job, effect.attempt.chunk, signal)
-            await withChunkContent(io, job, effect.attempt.chunk, async ofChunk => {
-              const outcome = await runReference(ofChunk, job, effect.attempt, signal)
+            const storage = io.storage.of(job)
+            await storage.awaitSpaceForRun(effect.attempt.chunk, signal)
+            await storage.withChunk(effect.attempt.chunk, async store => {
+              const outcome = await runReference(io, job, store, effect.attempt, signal)
               await io.blobs.sync()
               io.post({ kind: 'reference-done', attempt: effect.attempt, outcome })
             })
@@ -163,9 +163,9 @@ export class EffectRunner {
         this.#startStep(
           effect.jobId,
           async (job, signal) => {
-            const check = async (ofChunk: CoordinatorIo) =>
-              await runResultChecker(ofChunk, job, effect.chunk, effect.results, signal)
-            const checked = await withChunkContent(io, job, effect.chunk, check)
+            const check = async (store: ChunkStore) =>
+              await runResultChecker(io, job, store, effect.chunk, effect.results, signal)
+            const checked = await io.storage.of(job).withChunk(effect.chunk, check)
             if (!signal.aborted) io.post(checked)
           },
           ({ message }) => {
@@ -207,11 +207,11 @@ export class EffectRunner {
   /** The steps of a direct job last as long as it runs, so they take no permit. */
   #ingest(effect: Extract<CoordinatorEffect, { readonly kind: 'ingest' }>): void {
     const io = this.#io
-    const window = windowOf(io, io.state.jobs.get(effect.jobId))
-    if (window === undefined) this.#startLimitedStep(effect, async (job, signal) => await ingestJob(io, job, signal))
-    else
-      for (const step of [feedWindow, drainWindow])
-        this.#startStep(effect.jobId, async (_, signal) => await step(io, window, signal))
+    const direct = io.storage.direct(io.state.jobs.get(effect.jobId))
+    if (direct === undefined)
+      return this.#startLimitedStep(effect, async (job, signal) => await ingestJob(io, job, signal))
+    this.#startStep(effect.jobId, async (_, signal) => await direct.input.feed(signal))
+    this.#startStep(effect.jobId, async (_, signal) => await direct.drain(signal))
   }
 
   #fetchResults(effect: Extract<CoordinatorEffect, { readonly kind: 'fetch-results' }>): void {
@@ -223,9 +223,11 @@ export class EffectRunner {
       async (job, signal) => {
         this.#fetches.set(stop, fetchKey(effect))
         const until = AbortSignal.any([signal, stop.signal])
-        await withChunkContent(io, job, chunk, async ofChunk => await fetchResultFiles(ofChunk, effect, until)).finally(
-          () => this.#fetches.delete(stop)
-        )
+        const fetch = async (store: ChunkStore) => await fetchResultFiles(io, store, effect, until)
+        await io.storage
+          .of(job)
+          .withChunk(chunk, fetch)
+          .finally(() => this.#fetches.delete(stop))
       },
       error => {
         io.log.error({ err: error, job: jobId, chunk }, 'results could not be stored')
@@ -241,10 +243,9 @@ export class EffectRunner {
     this.#startStep(jobId, async (job, signal) => {
       const { user, spec } = job.record
       const platform = kind === 'partition' || kind === 'assemble' ? platformOfEngine(kind, spec) : ''
-      const name = `${user} ${kind} ${platform}`
+      const name = `step ${user} ${kind} ${platform}`
       // abortable, so that the queue does not retain a removed job
-      const release = await limiterOf(this, STEP_CONCURRENCY[kind]).acquire({ scope: name, signal })
-      if (release === undefined) return
+      const release = await acquireUserPermit(this.#io, name, STEP_CONCURRENCY[kind], signal)
       try {
         signal.throwIfAborted()
         await step(job, signal)
@@ -276,7 +277,7 @@ export class EffectRunner {
     this.#steps.get(jobId)?.abort(new NightshiftError('NS_E_ABORTED', 'the job has ended'))
     this.#steps.delete(jobId)
     logs.ended(jobId)
-    this.#track(stopWindows(this.#io, jobId), () => undefined)
+    this.#track(this.#io.storage.stop(jobId), () => undefined)
     const job = state.jobs.get(jobId)
     if (job === undefined) return
     if (jobFinal(job.record)) job.chunks = []
@@ -296,7 +297,7 @@ export class EffectRunner {
 
   /** Staging keys have a queue of their own, since a bucket may be slow. */
   #removeDirectData(): void {
-    this.#cleanUp(this.#cleanupQueue, async () => await removeWindows(this.#io))
+    this.#cleanUp(this.#cleanupQueue, async () => await this.#io.storage.removeWindows())
     if (this.#stagingQueue.isQueued) return
     this.#stagingQueue.isQueued = true
     this.#cleanUp(this.#stagingQueue.enqueue, async signal => {

@@ -11,9 +11,7 @@ import { inParallel } from '../../util/in-parallel.ts'
 import type { FetchedInput } from '../events.ts'
 import type { Job } from '../job-state.ts'
 import { chooseDataPath } from './buckets/data-path.ts'
-import { readResult } from './buckets/job-data.ts'
 import { writeListing } from './buckets/listing.ts'
-import { Staging } from './buckets/staging.ts'
 import { readOutputs } from './content/output-list.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { Destination } from './destination.ts'
@@ -60,15 +58,15 @@ async function fetchOutputOf(io: CoordinatorIo, fetching: Fetching, from: string
   const files = outputs.map(({ path, size, sha256 }) => ({ path, size, sha256 }))
   requireJobQuota(io.state, job, partsIn(files))
   const objects: (StoredObject | undefined)[] = []
-  const staging = new Staging(io, record)
-  if (record.direct !== undefined) for (const { sha256 } of files) objects.push(await staging.find(sha256))
+  const storage = io.storage.of(earlier)
+  for (const { sha256 } of files) objects.push(await storage.staging?.find(sha256))
   const remote = files.filter((_, index) => objects[index] !== undefined)
   const path = await chooseDataPath(io, job.record, remote, signal)
   await destination?.protectOutputOf(record, files)
   await destination?.checkAtStart()
   if (path.direct !== undefined)
     await writeListing(io, job.record.id, record.spec.dataDestination as DataLocation, objects, signal)
-  else await download(io, job, remote, (file, stop) => readResult(io, earlier, file.sha256, stop), signal)
+  else await download(io, job, remote, (file, stop) => storage.read(file.sha256, stop), signal)
   return { files, ...path }
 }
 

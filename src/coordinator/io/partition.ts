@@ -17,9 +17,7 @@ import { TimeSlicer } from '../../util/time-slicing.ts'
 import { taskOf } from '../scheduling/task.ts'
 import type { Job, JobRecord } from '../job-state.ts'
 import { CUTS } from '../tables.ts'
-import { hashListedSource } from './buckets/direct-input.ts'
 import { isListed, BucketListing } from './buckets/listing.ts'
-import { windowOf } from './buckets/window.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { Destination } from './destination.ts'
 import { hashedSource, hashJobSource, ingestEarly } from './ingest.ts'
@@ -197,10 +195,9 @@ async function* jobChunks(
   content: StepContent,
   options: CutOptions
 ): AsyncGenerator<ChunkRef> {
-  const window = windowOf(io, job)
-  if (window !== undefined || isListed(job.record)) {
-    if (window !== undefined && isListed(job.record) && job.record.spec.reuse !== undefined)
-      await hashListedSource(io, window, options.signal)
+  const direct = io.storage.direct(job)
+  if (direct !== undefined || isListed(job.record)) {
+    if (isListed(job.record) && job.record.spec.reuse !== undefined) await direct?.input.hashAll(options.signal)
     yield* new BucketListing(io, job.record).chunks(job.record.spec.source)
     return
   }

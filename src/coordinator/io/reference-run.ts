@@ -10,6 +10,7 @@ import { resultCheckerOf } from '../../model/block.ts'
 import { asNightshiftError } from '../../model/errors.ts'
 import { fileListProblem, type FileRef, resultHash } from '../../model/files.ts'
 import type { Reason } from '../../model/reasons.ts'
+import type { ChunkStore } from '../../model/services.ts'
 import { type AttemptId, chunkTaskId, type FailureClass, type InputFile, taskId } from '../../model/task.ts'
 import type { ResultToCheck } from '../effects.ts'
 import type { ReferenceOutcome, ResultsChecked } from '../events.ts'
@@ -28,15 +29,16 @@ import { pinnedCpus } from '../verification/machine-traits.ts'
 export async function runReference(
   io: CoordinatorIo,
   job: Job,
+  store: ChunkStore,
   attempt: AttemptId,
   signal: AbortSignal
 ): Promise<ReferenceOutcome> {
-  const content = io.locks.openStep(job.record.id, io.blobs)
+  const content = io.locks.openStep(job.record.id, store)
   try {
     const files: FileRef[] = []
     const outcome = await runBlock(io, {
       id: taskId(attempt),
-      ...(await chunkTask(io, job, attempt.chunk)),
+      ...(await chunkTask(store, job, attempt.chunk)),
       cpus: pinnedCpus(io.state, job),
       signal,
       onLog: (stream, text) => io.logs.add(attempt, 'coordinator', stream, text),
@@ -74,12 +76,13 @@ function failed(failureClass: FailureClass, reason: Reason): ReferenceOutcome {
 export async function runResultChecker(
   io: CoordinatorIo,
   job: Job,
+  store: ChunkStore,
   index: number,
   results: readonly ResultToCheck[],
   signal: AbortSignal
 ): Promise<ResultsChecked> {
   const { id, spec } = job.record
-  const content = io.locks.openStep(id, io.blobs)
+  const content = io.locks.openStep(id, store)
   const unavailableAt = new Set<string>()
   const done = (found: Pick<ResultsChecked, 'verdict' | 'text' | 'comparison'>): ResultsChecked => ({
     kind: 'results-checked',
@@ -104,9 +107,9 @@ export async function runResultChecker(
     }
     const entrypoint = resultCheckerOf(spec.app.manifest)
     const lists = results.map(({ files }) => files)
-    if (entrypoint === undefined) return done(await compareStoredResults(io, job, index, lists, signal))
-    const dirs = await Promise.all(lists.map(async files => await blobInputs(files, io.blobs)))
-    const base = await chunkTask(io, job, index)
+    if (entrypoint === undefined) return done(await compareStoredResults(io, job, store, index, lists, signal))
+    const dirs = await Promise.all(lists.map(async files => await blobInputs(files, store)))
+    const base = await chunkTask(store, job, index)
     const run: RunChecker = async extraInputs =>
       await runBlock(io, {
         ...base,
@@ -146,7 +149,7 @@ async function askChecker(
 
 /** Gives the app the same task here as on a worker. */
 async function chunkTask(
-  { blobs }: CoordinatorIo,
+  store: ChunkStore,
   job: Job,
   index: number
 ): Promise<Pick<BlockRun, 'block' | 'input' | 'output' | 'env' | 'limits' | 'images'>> {
@@ -154,7 +157,7 @@ async function chunkTask(
   const input = job.chunks[index]?.input ?? { sha256: '', size: 0 }
   return {
     block: spec.app,
-    input: { directory: 'TASK_DIR', files: await blobInputs([{ path: 'data.bin', ...input }], blobs) },
+    input: { directory: 'TASK_DIR', files: await blobInputs([{ path: 'data.bin', ...input }], store) },
     output: 'TASK_RESULTS_DIR',
     env: chunkEnvironment(job.record, index, input.sha256),
     limits: appLimits(spec),

@@ -1,11 +1,10 @@
 import { asNightshiftError, errorMessage, NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
-import type { BlobRef, BlobStore, Store } from '../../model/services.ts'
+import type { BlobRef, ChunkStore, Store } from '../../model/services.ts'
 import { Watchdog } from '../../util/deadline.ts'
 import type { Chunk } from '../job-state.ts'
 import { isOwnOrAllowlisted } from '../verification/trust.ts'
 import { CHUNKS } from '../tables.ts'
-import { stageFromWorker, whenResultFits } from './buckets/direct-results.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import type { StepContent } from './content/job-locks.ts'
 
@@ -38,6 +37,7 @@ export async function readPaidChunks(
 /** Fetches the files of a result, and posts whether they are all stored. */
 export async function fetchResultFiles(
   io: CoordinatorIo,
+  store: ChunkStore,
   result: ResultFiles & { readonly jobId: string; readonly chunk: number; readonly value: string },
   signal: AbortSignal
 ): Promise<void> {
@@ -45,7 +45,7 @@ export async function fetchResultFiles(
   const job = io.state.jobs.get(jobId)
   // capture it now: the job drops the value after payment
   const itsChunk = job?.chunks[chunk]
-  const content = io.locks.openStep(jobId, io.blobs)
+  const content = io.locks.openStep(jobId, store)
   try {
     const unavailableAt = new Set<string>()
     const onHeld = (isHeld: boolean): void => {
@@ -58,9 +58,8 @@ export async function fetchResultFiles(
     const skipsProof = isHarmless || from.some(peer => isOwnOrAllowlisted(io.state, peer))
     const wanted = { ...result, onHeld, ...(skipsProof ? {} : { onlyGivenFor: jobId }) }
     const isAccepted = job !== undefined && itsChunk?.state === 'VERIFIED' && itsChunk.value === value
-    if (isAccepted) await stageFromWorker(io, job, result, signal)
     const fetch = async (): Promise<boolean> => await fetchFiles(io, content, wanted, unavailableAt, signal)
-    const stored = await (isAccepted ? whenResultFits(io, job, result, fetch, signal) : fetch())
+    const stored = await (isAccepted ? io.storage.of(job).receive(result, fetch, signal) : fetch())
     if (stored) await io.blobs.sync()
     // a faster worker's copy was accepted in the meantime
     if (itsChunk?.value === value && job?.active.has(chunk) === false)
@@ -89,18 +88,19 @@ export async function fetchFiles(
   for (const file of files)
     if ((await content.size(file.sha256)) !== file.size || !isGiven(file.sha256)) missing.push(file)
   if (missing.length === 0) return !signal.aborted
-  const into = onlyGivenFor === undefined ? io.blobs : jobScopedStore(io, onlyGivenFor)
+  const into = onlyGivenFor === undefined ? content.store : jobScopedStore(io, content.store, onlyGivenFor)
   const fetch = async (): Promise<boolean> => await fetchFromAny(io, from, missing, into, unavailableAt, signal)
   if (unacceptedOf === undefined) return await fetch()
-  return await withHostQuota(io, { host: unacceptedOf, files: missing, onHeld }, fetch, signal)
+  return await withHostQuota(io, content.store, { host: unacceptedOf, files: missing, onHeld }, fetch, signal)
 }
 
-type FetchTarget = Pick<BlobStore, 'has' | 'put'>
+type FetchTarget = Pick<ChunkStore, 'has' | 'put' | 'size'>
 
 /** A view of the store with only the blobs that workers transferred for this job. */
-function jobScopedStore({ blobs, locks: { given } }: CoordinatorIo, jobId: string): FetchTarget {
+function jobScopedStore({ locks: { given } }: CoordinatorIo, blobs: ChunkStore, jobId: string): FetchTarget {
   return {
     has: async sha256 => given.has(jobId, sha256) && (await blobs.has(sha256)),
+    size: async sha256 => await blobs.size(sha256),
     put: async (data, options) => {
       const ref = await blobs.put(data, options)
       given.add(jobId, ref.sha256)
@@ -111,7 +111,8 @@ function jobScopedStore({ blobs, locks: { given } }: CoordinatorIo, jobId: strin
 
 /** Waits for the host's quota of unaccepted files, and charges it for those received. */
 async function withHostQuota(
-  { locks, reserve, blobs, log }: CoordinatorIo,
+  { locks, reserve, log }: CoordinatorIo,
+  blobs: ChunkStore,
   { host, files, onHeld }: { host: string; files: readonly FileRef[]; onHeld: ResultFiles['onHeld'] },
   fetch: () => Promise<boolean>,
   signal: AbortSignal
@@ -211,7 +212,7 @@ async function fetchFrom(
         next.map(async ({ sha256, size }) => {
           await io.transport.fetch(peer, { sha256, size }, into, watchdog.signal)
           // existing blobs are not fetched, and result limits were checked only against the declared sizes
-          if ((await io.blobs.size(sha256)) !== size) throw new Error(`size differs from the declared ${size} bytes`)
+          if ((await into.size(sha256)) !== size) throw new Error(`size differs from the declared ${size} bytes`)
         })
       )
       for (const result of fetched) if (result.status === 'rejected') throw result.reason
@@ -219,7 +220,7 @@ async function fetchFrom(
     }
     return true
   } catch (error) {
-    if (!signal.aborted && asNightshiftError(error).code === 'NS_E_DISK' && !(await hasFalseSize(io, missing))) {
+    if (!signal.aborted && asNightshiftError(error).code === 'NS_E_DISK' && !(await hasFalseSize(into, missing))) {
       io.log.warn({ why: errorMessage(error) }, 'results are waiting for disk space')
       // retry: the worker is not at fault and must be paid
       await io.reserve.waitForSpace(signal)
@@ -236,7 +237,7 @@ async function fetchFrom(
 }
 
 /** A result pins its blobs while it waits for space. With false sizes, it could pin everything that fills the disk. */
-async function hasFalseSize({ blobs }: CoordinatorIo, files: readonly FileRef[]): Promise<boolean> {
+async function hasFalseSize(blobs: FetchTarget, files: readonly FileRef[]): Promise<boolean> {
   for (const { sha256, size } of files) if (((await blobs.size(sha256).catch(() => size)) ?? size) !== size) return true
   return false
 }

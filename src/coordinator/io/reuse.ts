@@ -11,9 +11,9 @@ import { ReuseRules } from '../reuse/rules.ts'
 import { appSeedOf } from '../scheduling/chunk-seed.ts'
 import type { CoordinatorState } from '../state.ts'
 import { CHUNKS, RESULTS } from '../tables.ts'
-import { adoptResult, directResultSize } from './buckets/job-data.ts'
 import type { StepContent } from './content/job-locks.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
+import type { JobStorage } from './job-storage.ts'
 import { ignoresPosition } from '../../model/chunk-position.ts'
 
 /** @throws NS_E_JOB_UNKNOWN, or NS_E_JOB_STATE while the job runs, as its results can still be revoked */
@@ -126,10 +126,32 @@ export async function postReusedResults(
   const earlier = state.jobs.get(job.record.spec.reuse.job)
   const isStored = async (file: BlobRef): Promise<boolean> =>
     (await content.has(file.sha256)) ||
-    (earlier !== undefined && (await adoptResult(io, { job, earlier, content }, file, signal)))
+    (earlier !== undefined && (await adoptResult(io.storage.of(earlier), io.storage.of(job), content, file, signal)))
   const notReused = await matchResults(job, inputs, { state, store, now: clock.now(), isStored, onResult, signal })
   await flush()
   return notReused
+}
+
+/**
+ * Gives a job a result file of an earlier, direct one: in its own staging area if it is direct too, and else in the
+ * blob store. Returns false if the file is gone.
+ */
+async function adoptResult(
+  earlier: JobStorage,
+  { staging: to }: JobStorage,
+  content: StepContent,
+  file: BlobRef,
+  signal: AbortSignal
+): Promise<boolean> {
+  const [{ sha256 }, from] = [file, earlier.staging]
+  if (from === undefined || (await earlier.outsideSize(sha256)) === undefined) return false
+  if ((await to?.find(sha256)) !== undefined) return true
+  const object = await from.find(sha256)
+  if (object !== undefined && !(await from.isIntact(object, signal))) return false
+  const read = (): AsyncIterable<Uint8Array> => earlier.read(sha256, signal)
+  if (to === undefined) await content.put(read(), { expect: sha256, signal })
+  else await (object === undefined ? to.upload(file, read, signal) : to.copyFrom(from, object, file, signal))
+  return true
 }
 
 /** What a job would take over. `inputs` is undefined if a plan cannot know its chunks. */
@@ -144,7 +166,8 @@ export async function planReuse(
   const { state, store, clock, blobs } = io
   const earlier = state.jobs.get(reuse.job)
   const isStored = async ({ sha256 }: BlobRef): Promise<boolean> =>
-    (await blobs.has(sha256)) || (earlier !== undefined && (await directResultSize(io, earlier, sha256)) !== undefined)
+    (await blobs.has(sha256)) ||
+    (earlier !== undefined && (await io.storage.of(earlier).outsideSize(sha256)) !== undefined)
   const notReused = await matchResults(job, inputs, { state, store, now: clock.now(), isStored, signal })
   const chunks = Object.values(notReused).reduce((left, count) => left - count, inputs.length)
   return { job: reuse.job, chunks, notReused }

@@ -8,7 +8,7 @@ import type { ImagePart } from '../../model/machine.ts'
 import type { Executor, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
 import { platformSettingsOf } from '../scheduling/task.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
-import { limiterOf } from './user-permits.ts'
+import { Limiter } from '../../util/limits/limiter.ts'
 import { runWithCheckpoints } from '../../runtime/checkpoints/checkpointed-run.ts'
 
 export interface BlockRun
@@ -113,9 +113,14 @@ export function requireSandboxFor(io: CoordinatorIo, user: string, { manifest, i
  */
 export const SANDBOX_RUNS = 4
 
+/** Executors also run without a coordinator, under `engine test`. */
+const queues = new WeakMap<Executor, Limiter>()
+
 /** Runs a task after the user's earlier tasks on this executor. */
 export async function runQueuedForUser(executor: Executor, user: string, task: Task, io: TaskIo): Promise<TaskOutcome> {
-  const release = await limiterOf(executor, 1).acquire({ scope: user, signal: io.signal })
+  const queue = queues.get(executor) ?? new Limiter(1)
+  queues.set(executor, queue)
+  const release = await queue.acquire({ scope: user, signal: io.signal })
   if (release === undefined) return withoutRun(cancelledFailure())
   try {
     return await executor.run(task, io)

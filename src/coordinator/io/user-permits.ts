@@ -1,29 +1,21 @@
 import { Limiter } from '../../util/limits/limiter.ts'
-import type { CoordinatorIo } from './coordinator-io.ts'
+import type { StorageIo } from './storage-io.ts'
 
 // Per-user concurrency limits for expensive work, so that one user cannot block the others.
 
 /** A longer output list needs a permit to be loaded into memory. */
 export const LONG_OUTPUT_LIST_FILES = 10_000
 
-const limiters = new WeakMap<object, Map<number, Limiter>>()
-
-/** The limiter that a coordinator or executor uses for all scopes of this capacity. */
-export function limiterOf(owner: object, perScope: number): Limiter {
-  const byCapacity = limiters.get(owner) ?? new Map<number, Limiter>()
-  const limiter = byCapacity.get(perScope) ?? new Limiter(perScope)
-  limiters.set(owner, byCapacity.set(perScope, limiter))
-  return limiter
-}
-
 /** Acquires one of the `limit` permits of a named semaphore. Resolves with the release function. */
 export async function acquireUserPermit(
-  { state }: CoordinatorIo,
+  { limiters }: StorageIo,
   name: string,
   limit: number,
   signal: AbortSignal
 ): Promise<() => void> {
-  const release = await limiterOf(state, limit).acquire({ scope: name, signal })
+  const limiter = limiters.get(limit) ?? new Limiter(limit)
+  limiters.set(limit, limiter)
+  const release = await limiter.acquire({ scope: name, signal })
   if (release === undefined) throw signal.reason
   return release
 }
@@ -36,7 +28,7 @@ const UPLOADS_PER_USER = { large: 4, medium: 16 } as const
 
 /** Bounds the memory that a user's uploads to buckets take. */
 export async function acquireUploadPermit(
-  io: CoordinatorIo,
+  io: StorageIo,
   user: string,
   bytes: number,
   signal: AbortSignal

@@ -1,6 +1,6 @@
 import type { BlockKind } from '../../model/block.ts'
 import type { FileRef } from '../../model/files.ts'
-import type { BlobStore } from '../../model/services.ts'
+import type { ChunkStore } from '../../model/services.ts'
 import type { InputFile } from '../../model/task.ts'
 
 /** Above this count files are read lazily, so that queued tasks cannot exhaust memory. */
@@ -10,7 +10,7 @@ const MAX_EAGER_FILES = 1024
  * Stored files as inputs of a task. Small ones are in memory, unless there are very many, and large ones are paths.
  * @throws NS_E_BLOB_MISSING
  */
-export async function blobInputs(files: readonly FileRef[], blobs: BlobStore): Promise<readonly InputFile[]> {
+export async function blobInputs(files: readonly FileRef[], blobs: ChunkStore): Promise<readonly InputFile[]> {
   if (files.length > MAX_EAGER_FILES)
     return files.map(({ path, size, sha256 }) => ({ path, size, content: async () => await blobs.content(sha256) }))
   return await Promise.all(

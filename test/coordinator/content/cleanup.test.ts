@@ -161,6 +161,7 @@ describe('job cleanup', () => {
     }
     const fetching = fetchResultFiles(
       bench.io,
+      bench.io.blobs,
       { jobId: 'j-new', chunk: 0, value: 'aa', from: ['w1'], files: [shared, { ...second, path: 'b' }] },
       never
     )
@@ -190,6 +191,7 @@ describe('job cleanup', () => {
     try {
       await fetchResultFiles(
         bench.io,
+        bench.io.blobs,
         { jobId: 'j-1', chunk: 0, value: 'aa', from: ['drips', 'w2'], files: [file] },
         never
       )
@@ -216,6 +218,7 @@ describe('job cleanup', () => {
     try {
       await fetchResultFiles(
         bench.io,
+        bench.io.blobs,
         { jobId: 'j-1', chunk: 0, value: 'aa', from: ['slow', 'w2'], files: [file] },
         never
       )

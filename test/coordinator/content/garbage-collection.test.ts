@@ -37,7 +37,12 @@ it.each(['fetched', 'made'])('deletes a file %s after its job was removed', asyn
     await into.put(Buffer.from('slow'))
   }
   if (how === 'fetched')
-    await fetchResultFiles(io, { jobId: 'j-old', chunk: 0, value: 'v', files: [file], from: ['w'] }, stop.signal)
+    await fetchResultFiles(
+      io,
+      io.blobs,
+      { jobId: 'j-old', chunk: 0, value: 'v', files: [file], from: ['w'] },
+      stop.signal
+    )
   else {
     const step = io.locks.openStep('j-old', io.blobs)
     step.close()

@@ -186,7 +186,7 @@ describe("a member's content", () => {
     Object.assign((await bench.job('j-eve', 'RUNNING')).record, { user })
     const result = { jobId: 'j-eve', chunk: 0, value: 'v', files: [secret], from: ['w'], ...more }
     const isStored = async (): Promise<unknown> => {
-      await fetchResultFiles(bench.io, result, never)
+      await fetchResultFiles(bench.io, bench.io.blobs, result, never)
       return (bench.posted.at(-1) as { readonly stored?: boolean }).stored
     }
     let sent: string | undefined

@@ -27,5 +27,7 @@ it.each<[string, (hasFiles: boolean, run: number) => TaskOutcome, string | undef
   const run = async ({ extraInputs }: Task) => outcomeOf(extraInputs?.['RESULT_DIR']?.length !== 0, runs++)
   const io = { ...bench.io, executors: new Map([[app.manifest.platform, { run } as unknown as Executor]]) }
   const results = [{ value: 'v', files: [await bench.put('result')], from: ['w1'] }]
-  expect((await runResultChecker(io, job, 0, results, new AbortController().signal)).verdict).toBe(verdict)
+  expect((await runResultChecker(io, job, bench.io.blobs, 0, results, new AbortController().signal)).verdict).toBe(
+    verdict
+  )
 })

@@ -223,7 +223,7 @@ describe('RevealInbox', () => {
       files: [{ path: 'a', size: list(3).length, sha256 }],
       from: ['w1', 'w2']
     }
-    const fetched = fetchResultFiles(bench.io, result, new AbortController().signal)
+    const fetched = fetchResultFiles(bench.io, bench.io.blobs, result, new AbortController().signal)
     await vi.waitFor(() => {
       expect(waiting).toHaveLength(2)
     })
@@ -392,6 +392,7 @@ describe('RevealInbox', () => {
     const files = [large.length, 0].map(size => ({ path: `${size}`, size, sha256 }))
     await fetchResultFiles(
       bench.io,
+      bench.io.blobs,
       { jobId: JOB, chunk: 4, value: '', files, from: ['w1'] },
       new AbortController().signal
     )

@@ -7,8 +7,8 @@ import type { FileRef } from '../../../model/files.ts'
 import { type ChunkRef, hasProvisionalKey, LISTED_KEY, UNKNOWN_HASH } from '../../../model/pending-hash.ts'
 import type { Chunk, Job, JobRecord } from '../../job-state.ts'
 import { type ListingPage, LISTINGS } from '../../tables.ts'
-import type { CoordinatorIo } from '../coordinator-io.ts'
-import { openBucket, type OpenedBucket } from './places.ts'
+import type { StorageIo } from '../storage-io.ts'
+import { BucketClient, type OpenedBucket } from './places.ts'
 
 const PAGE_OBJECTS = 1000
 const CACHED_PAGES = 8
@@ -18,7 +18,7 @@ export const isListed = ({ spec }: Pick<JobRecord, 'spec'>): boolean => spec.sou
 
 /** @param objects one for each input file; undefined for a file that is stored here */
 export async function writeListing(
-  { store, reserve }: CoordinatorIo,
+  { store, reserve }: StorageIo,
   jobId: string,
   location: DataLocation,
   objects: readonly (StoredObject | undefined)[],
@@ -41,13 +41,15 @@ export interface ListedObject {
 
 /** Where the input files of a job are in their bucket. */
 export class BucketListing {
-  readonly #io: CoordinatorIo
+  readonly #io: StorageIo
   readonly #record: JobRecord
+  readonly #client: BucketClient
   readonly #pages = new Map<number, Promise<ListingPage | undefined>>()
 
-  constructor(io: CoordinatorIo, record: JobRecord) {
+  constructor(io: StorageIo, record: JobRecord) {
     this.#io = io
     this.#record = record
+    this.#client = new BucketClient(io, record)
   }
 
   /** Undefined for a file that is stored here. */
@@ -55,7 +57,7 @@ export class BucketListing {
     const page = await this.#page(index)
     const { key, size = 0, version } = page?.objects[index % PAGE_OBJECTS] ?? {}
     if (page === undefined || key === undefined) return undefined
-    return { bucket: await openBucket(this.#io, this.#record, page.location), object: { key, size, version } }
+    return { bucket: await this.#client.open(page.location), object: { key, size, version } }
   }
 
   /** One chunk per file. A chunk without a hash waits for ingest. */
@@ -109,7 +111,7 @@ const NO_PARTS: readonly never[] = []
 const pageStart = (index: number): number => index - (index % PAGE_OBJECTS)
 
 /** Names a listed input by the hashes of its chunks, once all of them are ingested. */
-export async function postListedSource(io: CoordinatorIo, job: Job, signal: AbortSignal): Promise<void> {
+export async function postListedSource(io: StorageIo, job: Job, signal: AbortSignal): Promise<void> {
   await io.caughtUp()
   signal.throwIfAborted()
   const files = job.record.spec.source.map(({ path }, index) => {

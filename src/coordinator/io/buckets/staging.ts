@@ -4,15 +4,15 @@ import { withRemoteRetries } from '../../../data/sources/remote-stores.ts'
 import { AccessDenied, type StoredObject } from '../../../data/sources/store-types.ts'
 import type { DataLocation } from '../../../model/block.ts'
 import { SIGNATURE_TTL_MS, type SignedWriters, STAGING_DIR } from '../../../model/direct.ts'
-import { errorMessage, NightshiftError } from '../../../model/errors.ts'
+import { errorMessage } from '../../../model/errors.ts'
 import type { BlobRef, Write } from '../../../model/services.ts'
 import { jobFinal } from '../../../model/states.ts'
 import { DAY_MS } from '../../../model/units.ts'
 import { deadline, Watchdog } from '../../../util/deadline.ts'
 import type { JobRecord } from '../../job-state.ts'
 import { STAGED, STAGING_AREAS } from '../../tables.ts'
-import type { CoordinatorIo } from '../coordinator-io.ts'
-import { changedObject, isSameVersion, openBucket, type OpenedBucket, readUnchanged } from './places.ts'
+import type { StorageIo } from '../storage-io.ts'
+import { BucketClient, changedObject, isSameVersion, type OpenedBucket, readUnchanged } from './places.ts'
 
 /** A worker's result must not expire while the bucket is slow. */
 const CONFIRM_MS = 20_000
@@ -23,16 +23,18 @@ const areaOf = (jobId: string): string => `${STAGING_DIR}/${jobId}`
 
 /** The results of a direct job in its destination: under staging keys, and after delivery under their final ones. */
 export class Staging {
-  readonly #io: CoordinatorIo
+  readonly #io: StorageIo
   readonly #record: JobRecord
+  readonly #client: BucketClient
 
-  constructor(io: CoordinatorIo, record: JobRecord) {
+  constructor(io: StorageIo, record: JobRecord) {
     this.#io = io
     this.#record = record
+    this.#client = new BucketClient(io, record)
   }
 
   async open(): Promise<OpenedBucket> {
-    return await openBucket(this.#io, this.#record, this.#location)
+    return await this.#client.open(this.#location)
   }
 
   get #location(): DataLocation {
@@ -80,7 +82,7 @@ export class Staging {
   }
 
   async *read(object: StoredObject, sha256: string, signal: AbortSignal): AsyncGenerator<Uint8Array> {
-    yield* readUnchanged(await this.open(), object, sha256, signal)
+    yield* readUnchanged(this.#record, await this.open(), object, sha256, signal)
   }
 
   /** Stages a result that passes through the coordinator. */
@@ -136,8 +138,7 @@ export class Staging {
       })
     } catch (error) {
       if (await this.isIntact(object, signal).catch(() => true)) throw error
-      const { message, remedy } = changedObject((await this.open()).name, object.key)
-      throw new NightshiftError('NS_E_OUTPUT_UNWRITABLE', message, { remedy, cause: error })
+      throw changedObject(this.#record, await this.open(), object, 'NS_E_OUTPUT_UNWRITABLE')
     }
   }
 
@@ -196,7 +197,7 @@ const GIVE_UP_MS = 7 * DAY_MS
  * Deletes the staging keys of jobs that are removed or can no longer be retried. An area is swept once more after its
  * signed requests have expired, since their holders can write until then.
  */
-export async function removeStagingAreas(io: CoordinatorIo, signal: AbortSignal): Promise<void> {
+export async function removeStagingAreas(io: StorageIo, signal: AbortSignal): Promise<void> {
   const { store, state, clock, log } = io
   const areas = []
   for await (const entry of STAGING_AREAS.entries(store)) areas.push(entry)
@@ -206,7 +207,8 @@ export async function removeStagingAreas(io: CoordinatorIo, signal: AbortSignal)
     const dueAt = area.dueAt ?? clock.now()
     const ageMs = Math.abs(clock.now() - dueAt)
     if (area.isSwept === true && ageMs <= SIGNATURE_TTL_MS) continue
-    const isSwept = await openBucket(io, { id, user: area.user }, area.location)
+    const isSwept = await new BucketClient(io, { id, user: area.user })
+      .open(area.location)
       .then(async ({ objects }) => await objects.removeDirectory(areaOf(id), deadline(SWEEP_MS, signal)))
       .then(
         () => true,

@@ -1,84 +1,58 @@
 import { hash } from 'node:crypto'
-import { readdir } from 'node:fs/promises'
-import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
 import { setTimeout as delay } from 'node:timers/promises'
 import { readRemoteFile } from '../../../data/sources/remote-stores.ts'
-import { removeFile, removeTree } from '../../../fs/remove-tree.ts'
+import { removeFile } from '../../../fs/remove-tree.ts'
 import { asNightshiftError, errorView, NightshiftError } from '../../../model/errors.ts'
 import { LIMITS } from '../../../model/limits.ts'
 import { awaitsIngest } from '../../../model/pending-hash.ts'
-import type { BlobRef, FileContent, PutOptions } from '../../../model/services.ts'
-import { jobEnded, jobFinal } from '../../../model/states.ts'
+import type { BlobRef, FileContent } from '../../../model/services.ts'
+import { jobEnded } from '../../../model/states.ts'
 import { MIB } from '../../../model/units.ts'
 import { expectManyListeners } from '#timers'
-import { ignoreMissing } from '../../../util/fallible.ts'
 import { attemptsIn } from '../../attempt.ts'
 import type { Chunk, Job } from '../../job-state.ts'
-import type { CoordinatorIo } from '../coordinator-io.ts'
+import type { StorageIo } from '../storage-io.ts'
 import { acquireUserPermit } from '../user-permits.ts'
-import { BucketListing } from './listing.ts'
+import type { BucketListing } from './listing.ts'
 import { changedObject } from './places.ts'
-import { Staging } from './staging.ts'
-import { type WindowFile, WindowFiles } from './window-files.ts'
+import type { WindowFiles } from './window-files.ts'
+import type { WindowResults } from './window-results.ts'
 
 /** Above this, inputs that no worker is about to fetch are evicted. */
 const CACHED_INPUT_BYTES = 96 * MIB
 /** With less space than either, the window keeps only what is in use. Comparing results takes several objects. */
-export const LOW_DISK = { bytes: 32 * MIB, objects: 8 } as const
+const LOW_DISK = { bytes: 32 * MIB, objects: 8 } as const
 const DOWNLOADS_PER_USER = 16
 const SPACE_POLL_MS = 250
+const SPACE_WAIT_MS = 60_000
 const POLL_MS = { min: 20, max: 1000 } as const
 
 type Input = BlobRef & { readonly content: FileContent }
 
-/** The results of one chunk that are in the window. */
-export interface ResultSlot {
-  readonly files: Map<string, WindowFile>
-  /** those that only a worker has sent, which keeps them until the chunk is decided */
-  readonly fetched: Set<string>
-  /** content that steps are using, with their number */
-  readonly pins: Map<string, number>
-  /** counts the changes of `pins` */
-  version: number
-  /** the decision that its files were last staged for */
-  settledAs?: string
-}
-
-/** The data of a direct job that is on the coordinator's disk: a cache of inputs, and results on their way out. */
+/** The space that a direct job takes on the coordinator's disk, and its cache of inputs there. */
 export class JobWindow {
-  readonly job: Job
-  readonly listing: BucketListing
-  readonly staging: Staging
-  /** by chunk */
-  readonly results = new Map<number, ResultSlot>()
-  /** resolves once `results` has what an earlier process left */
-  readonly recovered: Promise<void>
-  /** chunks whose results are being staged */
-  readonly settling = new Map<number, Promise<void>>()
-  /** total size of the inputs and accepted results that are being downloaded */
-  loadingBytes = 0
-  isDiskLow = false
-  readonly #io: CoordinatorIo
+  readonly #io: StorageIo
+  readonly #job: Job
   readonly #files: WindowFiles
+  readonly #listing: BucketListing
+  readonly #results: WindowResults
   readonly #inputs = new Map<number, Input>()
   readonly #loads = new Map<number, Promise<Input>>()
+  /** total size of the inputs and accepted results that are being downloaded */
+  #loadingBytes = 0
+  #isDiskLow = false
   #largestBytes: number | undefined
   #change: Promise<void> | undefined
   #onChange: (() => void) | undefined
   #run = newRun()
 
-  constructor(io: CoordinatorIo, job: Job) {
+  constructor(io: StorageIo, job: Job, files: WindowFiles, listing: BucketListing, results: WindowResults) {
     this.#io = io
-    this.job = job
-    this.listing = new BucketListing(io, job.record)
-    this.staging = new Staging(io, job.record)
-    this.#files = new WindowFiles(join(windowsDir(io), job.record.id), io.reserve)
-    this.recovered = this.#files.recover().then(found => {
-      for (const [chunk, file] of found) this.slotOf(chunk).files.set(file.sha256, file)
-    })
-    // its users get the error
-    this.recovered.catch(() => undefined)
+    this.#job = job
+    this.#files = files
+    this.#listing = listing
+    this.#results = results
   }
 
   /** Aborts when the job ends or the coordinator stops. */
@@ -87,24 +61,39 @@ export class JobWindow {
   }
 
   get #largest(): number {
-    return (this.#largestBytes ??= this.job.record.spec.source.reduce((max, { size }) => Math.max(max, size), 0))
+    return (this.#largestBytes ??= this.#job.record.spec.source.reduce((max, { size }) => Math.max(max, size), 0))
   }
 
-  slotOf(chunk: number): ResultSlot {
-    const slot = this.results.get(chunk) ?? { files: new Map(), fetched: new Set(), pins: new Map(), version: 0 }
-    this.results.set(chunk, slot)
-    return slot
+  get isDiskLow(): boolean {
+    return this.#isDiskLow
   }
 
-  /** Protects a chunk's input or result from deletion, or with -1 ends that. */
-  pin(chunk: number, sha256: string, by: 1 | -1): void {
-    const slot = this.slotOf(chunk)
-    const count = (slot.pins.get(sha256) ?? 0) + by
-    if (count > 0) slot.pins.set(sha256, count)
-    else slot.pins.delete(sha256)
-    slot.version++
-    delete slot.settledAs
-    if (slot.files.size + slot.pins.size === 0) this.results.delete(chunk)
+  /** Total size of the results that wait to be staged. */
+  get backlogBytes(): number {
+    return this.#results.due(false).reduce((sum, { bytes }) => sum + bytes, 0)
+  }
+
+  async #spareBytes(): Promise<number> {
+    return (await this.#io.reserve.spareBytes()) - this.#loadingBytes
+  }
+
+  /** The input of a chunk that is not next must not make the disk low, or it would be evicted again. */
+  async hasSpaceFor(chunk: number): Promise<boolean> {
+    const size = this.#job.chunks[chunk]?.input.size ?? 0
+    if (size < MIB || chunk <= this.#job.freshFrom) return true
+    return (await this.#spareBytes()) - size >= Math.max(LOW_DISK.bytes, LOW_DISK.objects * size)
+  }
+
+  /** Gives up after a minute. */
+  async awaitSpace(bytes: number, signal: AbortSignal): Promise<void> {
+    const end = this.#io.clock.now() + SPACE_WAIT_MS
+    while (!signal.aborted && this.#io.clock.now() < end && (await this.#spareBytes()) < bytes) await this.nextChange()
+  }
+
+  /** Counts the space for a download as taken while it runs. */
+  async whileLoading<T>(bytes: number, download: () => Promise<T>): Promise<T> {
+    this.#loadingBytes += bytes
+    return await download().finally(() => (this.#loadingBytes -= bytes))
   }
 
   /** The input of a chunk, if it is here and in memory. */
@@ -120,13 +109,13 @@ export class JobWindow {
   async input(chunk: number): Promise<Input> {
     const cached = this.#inputs.get(chunk)
     if (cached !== undefined) return cached
-    const { signal, job } = this
+    const { signal } = this
     const load =
       this.#loads.get(chunk) ??
       this.#load(chunk, signal)
         .catch((error: unknown) => {
           const failure = errorView(asNightshiftError(error))
-          if (!signal.aborted) this.#io.post({ kind: 'step-failed', jobId: job.record.id, error: failure })
+          if (!signal.aborted) this.#io.post({ kind: 'step-failed', jobId: this.#job.record.id, error: failure })
           throw error
         })
         .finally(() => {
@@ -137,16 +126,16 @@ export class JobWindow {
   }
 
   async #load(chunk: number, signal: AbortSignal): Promise<Input> {
-    const ref = this.job.chunks[chunk]?.input
-    if (ref === undefined || jobEnded(this.job.record.state))
+    const ref = this.#job.chunks[chunk]?.input
+    if (ref === undefined || jobEnded(this.#job.record.state))
       throw new NightshiftError('NS_E_ABORTED', 'the job has ended')
-    const listed = await this.listing.find(chunk)
+    const listed = await this.#listing.find(chunk)
     if (listed === undefined) return { ...ref, content: await this.#io.blobs.content(ref.sha256) }
     const { bucket, object } = listed
     const keep = async (data: AsyncIterable<Uint8Array>, size: number) => await this.#keep(data, size, signal)
     const input = await this.#whenSpaceAllows(ref.size, signal, async () =>
       awaitsIngest(ref)
-        ? await this.listing.readNew(chunk, keep, signal)
+        ? await this.#listing.readNew(chunk, keep, signal)
         : await keep(readRemoteFile(bucket.objects.file(object), signal), object.size)
     )
     if (!signal.aborted && (awaitsIngest(ref) || input.sha256 === ref.sha256)) {
@@ -154,31 +143,26 @@ export class JobWindow {
       return input
     }
     await discard(input)
-    throw changedObject(bucket.name, object.key)
+    throw changedObject(this.#job.record, bucket, object)
   }
 
   async #whenSpaceAllows(bytes: number, signal: AbortSignal, download: () => Promise<Input>): Promise<Input> {
-    const { reserve } = this.#io
     for (;;) {
-      while (bytes >= MIB && (await reserve.spareBytes()) < bytes + this.loadingBytes)
-        await delay(SPACE_POLL_MS, undefined, { signal })
-      this.loadingBytes += bytes
-      let release: (() => void) | undefined
+      while (bytes >= MIB && (await this.#spareBytes()) < bytes) await delay(SPACE_POLL_MS, undefined, { signal })
       try {
-        release = await acquireUserPermit(this.#io, `load ${this.job.record.user}`, DOWNLOADS_PER_USER, signal)
-        return await download()
+        return await this.whileLoading(bytes, async () => {
+          const release = await acquireUserPermit(this.#io, `load ${this.#job.record.user}`, DOWNLOADS_PER_USER, signal)
+          return await download().finally(release)
+        })
       } catch (error) {
         if (asNightshiftError(error).code !== 'NS_E_DISK') throw error
-      } finally {
-        this.loadingBytes -= bytes
-        release?.()
       }
-      await reserve.waitForSpace(signal)
+      await this.#io.reserve.waitForSpace(signal)
     }
   }
 
   async #keep(data: AsyncIterable<Uint8Array>, size: number, signal: AbortSignal): Promise<Input> {
-    await this.recovered
+    await this.#results.recovered
     if (size > LIMITS.inlineBytes) {
       const { hostPath, ...ref } = await this.#files.put(data, { signal })
       return { ...ref, content: { hostPath, isStored: true } }
@@ -189,54 +173,22 @@ export class JobWindow {
 
   /** Evicts the inputs of finished chunks and, if space is short, all that no lease needs now. */
   async evictInputs(): Promise<void> {
-    if (this.#inputs.size + this.results.size === 0) return
+    if (this.#inputs.size === 0 && this.#results.isEmpty) return
     const spare = await this.#io.reserve.spareBytes()
-    this.isDiskLow = spare < Math.max(LOW_DISK.bytes, LOW_DISK.objects * this.#largest)
-    const { chunks, freshFrom, active, needsAttempt } = this.job
+    this.#isDiskLow = spare < Math.max(LOW_DISK.bytes, LOW_DISK.objects * this.#largest)
+    const { chunks, freshFrom, active, needsAttempt } = this.#job
     let bytes = 0
     const evicted: Input[] = []
     for (const [index, input] of [...this.#inputs].reverse()) {
       const chunk = chunks[index]
-      const isAhead = index === freshFrom || (index > freshFrom && (!this.isDiskLow || input.size < MIB))
-      const isPinned = this.results.get(index)?.pins.has(input.sha256) === true
+      const isAhead = index === freshFrom || (index > freshFrom && (!this.#isDiskLow || input.size < MIB))
+      const isPinned = this.#results.isPinned(index, input.sha256)
       const isWanted = isAhead || isPinned || (chunk !== undefined && isBeingFetched(chunk))
       const mayRunAgain = chunk?.state !== 'VERIFIED' && (active.has(index) || needsAttempt.has(index))
-      if (isWanted || (mayRunAgain && !this.isDiskLow && bytes + input.size <= CACHED_INPUT_BYTES)) bytes += input.size
+      if (isWanted || (mayRunAgain && !this.#isDiskLow && bytes + input.size <= CACHED_INPUT_BYTES)) bytes += input.size
       else if (this.#inputs.delete(index)) evicted.push(input)
     }
     await Promise.all(evicted.map(discard))
-  }
-
-  /** @param onStored called before anything can delete the file */
-  async putResult(
-    chunk: number,
-    data: AsyncIterable<Uint8Array>,
-    options: PutOptions,
-    onStored: (sha256: string) => void
-  ): Promise<WindowFile> {
-    await this.recovered
-    const file = await this.#files.putResult(chunk, data, options)
-    const { files, fetched } = this.slotOf(chunk)
-    const known = files.get(file.sha256)
-    if (options.expect === undefined) fetched.delete(file.sha256)
-    else if (known === undefined) fetched.add(file.sha256)
-    files.set(file.sha256, known ?? file)
-    onStored(file.sha256)
-    if (known !== undefined) await removeFile(file.hostPath)
-    return known ?? file
-  }
-
-  /** Deletes results of a chunk, apart from those that a step is using. */
-  async dropResults(chunk: number, hashes: readonly string[]): Promise<void> {
-    const { files, fetched, pins } = this.slotOf(chunk)
-    const dropped = hashes.flatMap(sha256 => (pins.has(sha256) ? [] : (files.get(sha256) ?? [])))
-    for (const { sha256 } of dropped) {
-      files.delete(sha256)
-      fetched.delete(sha256)
-      this.#io.locks.unaccepted.forget(sha256)
-    }
-    if (files.size + pins.size === 0) this.results.delete(chunk)
-    await Promise.all(dropped.map(async ({ hostPath }) => await removeFile(hostPath)))
   }
 
   /** Resolves soon after the job has changed or a result has been staged, and at the latest after a second. */
@@ -246,7 +198,7 @@ export class JobWindow {
 
   async #awaitChange(): Promise<void> {
     const changed = Promise.withResolvers<void>()
-    const stop = this.#io.changes.add(this.job.record.id, changed.resolve)
+    const stop = this.#io.changes.add(this.#job.record.id, changed.resolve)
     const timer = setTimeout(changed.resolve, POLL_MS.max)
     this.#onChange = changed.resolve
     await Promise.all([delay(POLL_MS.min), changed.promise])
@@ -285,37 +237,4 @@ function isBeingFetched(chunk: Chunk): boolean {
 
 async function discard({ content }: Input): Promise<void> {
   if ('hostPath' in content) await removeFile(content.hostPath)
-}
-
-const windowsDir = ({ reserve }: CoordinatorIo): string => join(reserve.dir, 'windows')
-
-const windows = new WeakMap<object, Map<string, JobWindow>>()
-
-/** The window of a direct job; undefined for any other job, and once it can no longer run. */
-export function windowOf(io: CoordinatorIo, job: Job | undefined): JobWindow | undefined {
-  if (job?.record.direct === undefined || jobFinal(job.record)) return undefined
-  const open = windows.get(io.state) ?? new Map<string, JobWindow>()
-  const window = open.get(job.record.id) ?? new JobWindow(io, job)
-  windows.set(io.state, open.set(job.record.id, window))
-  return window
-}
-
-/** Stops the window of a job that has ended, or all of them. */
-export async function stopWindows(io: CoordinatorIo, jobId?: string): Promise<void> {
-  const stopped = [...(windows.get(io.state) ?? [])].filter(([id]) => id === (jobId ?? id))
-  await Promise.all(stopped.map(async ([, window]) => await window.stop()))
-}
-
-/** Deletes the windows of jobs that are removed or can no longer be retried. */
-export async function removeWindows(io: CoordinatorIo): Promise<void> {
-  const open = windows.get(io.state)
-  const names = (await readdir(windowsDir(io)).catch(ignoreMissing)) ?? []
-  for (const id of new Set([...names, ...(open?.keys() ?? [])])) {
-    const record = io.state.jobs.get(id)?.record
-    if (record !== undefined && !jobFinal(record)) continue
-    for (const { files } of open?.get(id)?.results.values() ?? [])
-      for (const sha256 of files.keys()) io.locks.unaccepted.forget(sha256)
-    open?.delete(id)
-    await removeTree(join(windowsDir(io), id))
-  }
 }

@@ -1,4 +1,4 @@
-import type { BlobRef, BorrowingStore, Clock, PutOptions } from '../../../model/services.ts'
+import type { BlobRef, BorrowingStore, ChunkStore, Clock, PutOptions } from '../../../model/services.ts'
 import { ContentLocks } from '../../../storage/content-locks.ts'
 import { ContentProvenance } from '../../../storage/content-provenance.ts'
 import type { HashSet } from '../../../util/hash-set.ts'
@@ -50,7 +50,7 @@ export class JobContentLocks {
   }
 
   /** Locks blobs for the duration of a job step. */
-  openStep(jobId: string, blobs: BorrowingStore): StepContent {
+  openStep(jobId: string, blobs: ChunkStore): StepContent {
     const steps = this.#steps.get(jobId) ?? new Set()
     this.#steps.set(jobId, steps)
     const step: StepContent = new StepContent(blobs, this.#locks, handedOn => {
@@ -151,14 +151,14 @@ function evictLocks(expiries: Map<string, number>, now: number): void {
 
 /** Blobs that a job step fetches or produces. They stay locked during the step and a grace period. */
 export class StepContent {
-  readonly #blobs: BorrowingStore
+  readonly store: ChunkStore
   readonly #locks: ContentLocks
   readonly #release: (handedOn?: readonly string[]) => void
   #isClosed = false
 
   /** @param release releases the given locks; by default, releases all and closes the step */
-  constructor(blobs: BorrowingStore, locks: ContentLocks, release: (handedOn?: readonly string[]) => void) {
-    this.#blobs = blobs
+  constructor(blobs: ChunkStore, locks: ContentLocks, release: (handedOn?: readonly string[]) => void) {
+    this.store = blobs
     this.#locks = locks
     this.#release = release
   }
@@ -166,18 +166,18 @@ export class StepContent {
   /** Locks a blob and returns whether it exists. */
   async has(sha256: string): Promise<boolean> {
     await this.#lock(sha256)
-    return await this.#blobs.has(sha256)
+    return await this.store.has(sha256)
   }
 
   /** Locks a blob and returns its size, if it exists. */
   async size(sha256: string): Promise<number | undefined> {
     await this.#lock(sha256)
-    return await this.#blobs.size(sha256)
+    return await this.store.size(sha256)
   }
 
   /** Stores content and locks it. */
   async put(data: AsyncIterable<Uint8Array> | Uint8Array, options: Omit<PutOptions, 'lock'> = {}): Promise<BlobRef> {
-    return await this.#blobs.put(data, Object.assign({}, options, { lock: (sha256: string) => this.#lock(sha256) }))
+    return await this.store.put(data, Object.assign({}, options, { lock: (sha256: string) => this.#lock(sha256) }))
   }
 
   /** Resolves once any deletion in progress is done, so later writes are safe. */
