@@ -1,11 +1,10 @@
 // Some programs report a find with their exit code, and the next try may miss it. So a failed try is not thrown away.
-import { mkdir, readdir } from 'node:fs/promises'
-import { join } from 'node:path'
-import { Readable } from 'node:stream'
+import { mkdir, readdir, writeFile } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
 import { tryStat } from '../../fs/entries.ts'
 import { removeDirectory } from '../../fs/remove-tree.ts'
 import { errorMessage } from '../../model/errors.ts'
-import { saveBelow } from '../../sdk/results/result-directory.ts'
+import { checkRelativePath } from '../../model/paths.ts'
 import { cacheDirectory } from '../../util/paths.ts'
 import { commandLabel } from './notices.ts'
 import type { PlannedTask } from './tasks.ts'
@@ -33,8 +32,11 @@ export async function keepEarlierTry(
   notices.file('laterTry', `${commandLabel(command)} had exited with ${exitCode}`)
   const root = join(cacheDirectory(), 'earlier-tries')
   const dir = join(root, journal.job.id, `command-${command.seq}-try-${number}`)
-  const save = async (path: string, data: Bytes): Promise<void> =>
-    await saveBelow({ path, data: Readable.from(data) }, dir)
+  const save = async (path: string, data: Bytes): Promise<void> => {
+    const target = join(dir, checkRelativePath(path))
+    await mkdir(dirname(target), { recursive: true })
+    await writeFile(target, data)
+  }
   try {
     await removeDirectory(dir)
     await mkdir(dir, { recursive: true, mode: 0o700 })
@@ -43,7 +45,7 @@ export async function keepEarlierTry(
     notices.file('earlierOutput', join(root, journal.job.id))
     await save('stdout', stdout)
     await save('stderr', stderr)
-    for (const { path, read } of files) await save(join('files', path), read())
+    for (const { path, read } of files) await save(`files/${path.replace(/^\//, '')}`, read())
   } catch (error) {
     notices.line(`the output of an earlier try of command ${command.seq} was not kept: ${errorMessage(error)}`)
   }
