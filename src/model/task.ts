@@ -240,6 +240,11 @@ export interface Exposure {
   readonly remedy: string
 }
 
+export interface ImageRequest extends Pick<TaskIo, 'imagePart' | 'signal'> {
+  /** grows with each report of a wrong result; a cached image is checked once for each value */
+  readonly doubt?: number | undefined
+}
+
 /**
  * Runs untrusted blocks of one platform. `run` never throws because of the app: its
  * failures are outcomes. It resolves after the processes and files of the task are
@@ -263,7 +268,7 @@ export interface Executor {
   fetchImage?: (
     image: Image,
     from: string,
-    io: Pick<TaskIo, 'imagePart' | 'signal'>,
+    request: ImageRequest,
     sender: string,
     isTrusted: boolean
   ) => Promise<(() => void) | FailedOutcome>

@@ -94,6 +94,8 @@ export class WorkerEffectRunner {
         return this.#setAllowance(effect.allowance)
       case 'expect-task':
         return this.#expectTask(effect.platform, effect.appHash)
+      case 'doubt-cache':
+        return runner.doubtCache(effect.coordinator)
       case 'price':
         return this.#askPrice(effect.question)
       case 'release':

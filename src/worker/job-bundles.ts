@@ -20,6 +20,8 @@ import { SharedLoad } from '../util/shared-load.ts'
 import type { LeasedTask } from './attempts.ts'
 import { specExcess, type TaskBounds } from './leases.ts'
 import { imageArchitecture, imageFor } from '../model/machine.ts'
+import { createSha256 } from '#crypto'
+import { BoundedMap } from '../util/bounded-map.ts'
 
 /** The spec and app files shared by all tasks of a job. */
 export interface JobBundle {
@@ -27,6 +29,8 @@ export interface JobBundle {
   readonly files: readonly InputFile[]
   /** what the worker attests that it ran */
   readonly ran: ProvenanceHashes
+  /** the number of its coordinator's last report of a wrong result, among those of all coordinators */
+  readonly doubt?: number | undefined
 }
 
 /** Fetches content and pins it for `owner` until released. */
@@ -37,6 +41,7 @@ interface SharedContent {
 
 /** Few jobs are active at a time. */
 const MAX_BUNDLES = 64
+const MAX_DOUBTERS = 1024
 /** Total memory limit. A 1 MB spec can list the same small file 10,000 times. */
 const MAX_MEMORY_BYTES = 256 * MIB
 /** Ratio of a parsed spec's memory size to its length. */
@@ -75,6 +80,8 @@ export class JobBundles {
   readonly #content: SharedContent
   readonly #cache = new Map<string, CachedBundle>()
   readonly #rates = new DocumentRates()
+  readonly #lastDoubts = new BoundedMap<string, number>(MAX_DOUBTERS)
+  #doubts = 0
   #loads = 0
 
   constructor(blobs: BlobStore, bounds: () => TaskBounds, content: SharedContent) {
@@ -89,7 +96,7 @@ export class JobBundles {
    * @throws NS_E_TOO_LARGE if it does not fit alongside the bundles in use
    */
   async use<T>(task: BundleTask, signal: AbortSignal, run: (bundle: JobBundle) => Promise<T>): Promise<T> {
-    const key = `${userOf(task)}/${task.spec.sha256}`
+    const key = `${userOf(task)}/${task.spec.sha256}${this.#generationOf(task)}`
     const known = this.#cache.get(key)
     const cached = known === undefined || known.load.abandoned ? this.#startLoad(key, task) : known
     if (cached === known && cached.charged !== task.coordinator) {
@@ -105,6 +112,17 @@ export class JobBundles {
       if (cached.load.abandoned) this.#drop(key, cached)
       this.evictUnused()
     }
+  }
+
+  /** Has the coordinator's bundles read and verified again before their next use. */
+  doubt(coordinator: string): void {
+    this.#lastDoubts.set(coordinator, ++this.#doubts)
+  }
+
+  /** Part of every key of a bundle, so that no copy, compiled module or warm process from before a doubt is used. */
+  #generationOf({ coordinator }: BundleTask): string {
+    const doubt = this.#lastDoubts.get(coordinator)
+    return doubt === undefined ? '' : `/${doubt}`
   }
 
   /** Evicts the oldest unused bundles until the count, disk and memory limits are met. */
@@ -198,20 +216,36 @@ export class JobBundles {
   async #load(key: string, owner: string, task: BundleTask, signal: AbortSignal): Promise<JobBundle> {
     const { coordinator, charged, spec: ref } = task
     if (charged !== coordinator) await this.#rates.admit(charged, ref.size, signal)
-    await this.#content.fetch(owner, coordinator, ref, signal)
+    const [doubt, generation] = [this.#lastDoubts.get(coordinator), this.#generationOf(task)]
+    const fetch = async (content: BlobRef): Promise<void> => {
+      if (doubt !== undefined) await this.#deleteIfDamaged(content, signal)
+      await this.#content.fetch(owner, coordinator, content, signal)
+    }
+    await fetch(ref)
     const parts: Uint8Array[] = []
     for await (const part of this.#blobs.open(ref.sha256)) parts.push(part)
     const spec = parseSpec(Buffer.concat(parts).toString('utf8'))
     const excess = specExcess(spec, this.#bounds())
     if (excess !== undefined) throw malformed(excess)
     this.#reserve(key, task, spec.files)
-    for (const file of spec.files) await this.#content.fetch(owner, coordinator, file, signal)
+    for (const file of spec.files) await fetch(file)
     return {
       // tasks with one key share a runner, which a recall kills, so derive the key here and scope it to the user
-      spec: { ...forThisMachine(spec), bundleKey: `${userOf(task)}/${bundleKey(spec.files)}` },
+      spec: { ...forThisMachine(spec), bundleKey: `${userOf(task)}/${bundleKey(spec.files)}${generation}` },
       files: await blobInputs(spec.files, this.#blobs),
-      ran: provenanceHashesOf(spec)
+      ran: provenanceHashesOf(spec),
+      doubt
     }
+  }
+
+  async #deleteIfDamaged({ sha256 }: BlobRef, signal: AbortSignal): Promise<void> {
+    if ((await this.#blobs.size(sha256)) === undefined) return
+    const hash = createSha256()
+    for await (const bytes of this.#blobs.open(sha256)) {
+      signal.throwIfAborted()
+      hash.update(bytes)
+    }
+    if (hash.digest('hex') !== sha256) await this.#blobs.delete(sha256)
   }
 }
 

@@ -291,6 +291,7 @@ export function onVerdict(turn: WorkerTurn, peer: string, verdict: Verdict): voi
     if (view !== undefined && verdict.reason?.code !== 'REVOKED')
       view.lastRejection = { at: turn.now, reason: reasonFromWire(verdict.reason) }
     turn.warn(`result rejected: ${verdict.reason?.text ?? ''}`, about)
+    turn.effect({ kind: 'doubt-cache', coordinator: peer })
     noteRejectedResult(turn, attempt, verdict)
     countLoss(turn, attempt)
     removeAttempt(turn, key, attempt)

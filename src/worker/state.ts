@@ -330,6 +330,8 @@ export type WorkerEffect =
   | { readonly kind: 'allow'; readonly allowance: Allowance & { readonly runShare: number } }
   /** prestarts a sandbox during the auction, to cut the first task's latency */
   | { readonly kind: 'expect-task'; readonly platform: string; readonly appHash: string }
+  /** has cached apps and images checked before this coordinator's next task uses them */
+  | { readonly kind: 'doubt-cache'; readonly coordinator: string }
   /** runs the price script; the result arrives as a `priced` event */
   | { readonly kind: 'price'; readonly question: PriceRequest }
   | { readonly kind: 'disconnect'; readonly peer: string; readonly why: string }

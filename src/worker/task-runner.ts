@@ -124,6 +124,11 @@ export class TaskRunner {
     this.#bundles.evictUnused()
   }
 
+  /** After a wrong result, the coordinator's apps and images are checked before they run again. */
+  doubtCache(coordinator: string): void {
+    this.#bundles.doubt(coordinator)
+  }
+
   /** Stops the warm processes. */
   async close(): Promise<void> {
     await this.#pool.close()
@@ -250,7 +255,7 @@ export class TaskRunner {
   /** Fetches a container's image and pins it until released, or returns the task's failure. */
   async #fetchImage(
     { coordinator, charged, cacheUser }: LeasedTask,
-    { spec: { platform, container } }: JobBundle,
+    { spec: { platform, container }, doubt }: JobBundle,
     signal: AbortSignal
   ): Promise<TaskResult | { readonly release: () => void }> {
     const { executors, unwanted, bounds } = this.#services
@@ -269,7 +274,7 @@ export class TaskRunner {
       const isTrusted = cacheUser === coordinator
       const fetched = await executors
         .get(platform)
-        ?.fetchImage?.(image, charged, { imagePart, signal }, coordinator, isTrusted)
+        ?.fetchImage?.(image, charged, { imagePart, signal, doubt }, coordinator, isTrusted)
       if (typeof fetched === 'object') return { ...failedResult(fetched, fetched.usage), image: image.reference }
       return { release: fetched ?? (() => undefined) }
     } finally {

@@ -6,7 +6,16 @@ import { registryTraffic } from '../images/registry.ts'
 import { asNightshiftError, errorMessage, NightshiftError } from '../../model/errors.ts'
 import { type Image, imageArchitecture } from '../../model/machine.ts'
 import type { ImageRules, OwnerRules } from '../../model/owner-rules.ts'
-import type { ContainerTask, Executor, Exposure, FailedOutcome, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
+import type {
+  ContainerTask,
+  Executor,
+  Exposure,
+  FailedOutcome,
+  Task,
+  TaskIo,
+  TaskOutcome,
+  ImageRequest
+} from '../../model/task.ts'
 import { cancelledFailure, type Failure, memoryFailure, sandboxFailure, withoutRun } from '../failures.ts'
 import { processMark } from '../processes.ts'
 import { bubblewrapFeatures } from '../sandbox/bubblewrap.ts'
@@ -310,18 +319,25 @@ export class ContainerExecutor implements Executor {
   }
 
   async run(task: Task, io: TaskIo): Promise<TaskOutcome> {
-    return await this.#tasks.run(io, async io => await this.#run(task, io))
+    const startedAt = performance.now()
+    const outcome = await this.#tasks.run(io, async io => await this.#run(task, io))
+    const image = task.container?.image
+    if (image === undefined || (this.#workspace ?? this.#direct)?.images.wasDamaged(image, startedAt) !== true)
+      return outcome
+    const message = `this machine's copy of the image ${image.reference} was damaged`
+    return withoutRun({ failureClass: 'transport', code: 'IMAGE_UNAVAILABLE', message })
   }
 
   async fetchImage(
     image: Image,
     from: string,
-    { imagePart, signal }: Pick<TaskIo, 'imagePart' | 'signal'>,
+    { imagePart, signal, doubt }: ImageRequest,
     sender = from,
     isTrusted = false
   ): Promise<(() => void) | FailedOutcome> {
     const images = (this.#workspace ?? this.#direct)?.images
     if (images === undefined) return withoutRun(sandboxFailure('the container engine is unavailable'))
+    if (doubt !== undefined) images.doubt(image, doubt)
     try {
       await images.acquire(image, imagePart, signal, from, sender, isTrusted)
       return () => images.release(image)

@@ -6,6 +6,9 @@ import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { Limiter } from '../../util/limits/limiter.ts'
 import { ignoreMissing } from '../../util/fallible.ts'
+import { fsyncDirectory } from '../../fs/replace-file.ts'
+import { syncFileSystems } from '../../fs/sync.ts'
+import { isIntact, seal } from '../images/seal.ts'
 import { checkImageEntryCount, ImageTree } from '../images/image-tree.ts'
 import { withImageMemoryBudget } from '../images/memory-budget.ts'
 import { hasLayer, type ImageUser, readLayer, unpackLayer } from '../images/unpack-layer.ts'
@@ -61,7 +64,7 @@ export class DirectoryImageStore implements ImageStore {
     this.#images = join(dir, 'images')
   }
 
-  /** Removes partial images and layers left by a crash, and those of an earlier layout. */
+  /** Removes what a crash has left, and images of an earlier layout or with an unreadable record. */
   static async open(dir: string, reader?: ImageUser): Promise<DirectoryImageStore> {
     const store = new DirectoryImageStore(dir, reader)
     await makeTraversableDir(dir)
@@ -70,7 +73,7 @@ export class DirectoryImageStore implements ImageStore {
       for (const name of await readdir(folder)) if (!HASH.test(name)) await removeTree(join(folder, name))
     }
     for (const key of await readdir(store.#images)) {
-      const record = await store.#read(key)
+      const record = await store.#read(key).catch(() => undefined)
       if (record?.layout === IMAGE_LAYOUT) store.#addToIndex(key, record)
       else await removeTree(join(store.#images, key))
     }
@@ -81,6 +84,10 @@ export class DirectoryImageStore implements ImageStore {
   async find(key: string): Promise<ReadyImage | undefined> {
     const record = await this.#read(key)
     return record === undefined ? undefined : { ...record, id: join(this.#images, key, 'root') }
+  }
+
+  async isDamaged(key: string): Promise<boolean> {
+    return this.#index.has(key) && !(await isIntact(join(this.#images, key)))
   }
 
   async load(image: Image, content: ImageContent, signal: AbortSignal): Promise<void> {
@@ -106,6 +113,8 @@ export class DirectoryImageStore implements ImageStore {
       if (part === undefined)
         throw new NightshiftError('NS_E_IMAGE', 'the image has fewer layers than its config names')
       const dir = join(this.#layers, id)
+      // other images keep their own links to its files, and are checked by themselves
+      if (hasLayer(dir) && !(await this.#isLayerIntact(dir, signal))) await removeTree(dir)
       if (!hasLayer(dir)) names += await this.#unpack(layer(part, i), dir, content, signal)
       // proof of possession: knowing a hash must not grant access to a layer cached for someone else
       else if (!given.some(record => record.layers.has(id)))
@@ -113,6 +122,12 @@ export class DirectoryImageStore implements ImageStore {
       checkImageEntryCount(names)
     }
     await this.#withSenderLock(from, signal, async () => await this.#build(image, content, layers, signal))
+  }
+
+  async #isLayerIntact(dir: string, signal: AbortSignal): Promise<boolean> {
+    // it has no seal until then
+    while (this.#unpacking.has(dir)) await this.#unpacking.get(dir)
+    return await isIntact(dir, signal)
   }
 
   /**
@@ -145,12 +160,16 @@ export class DirectoryImageStore implements ImageStore {
       const bytes = rootBytes + Buffer.byteLength(JSON.stringify([setup, layers]))
       const record: ImageRecord = { ...setup, id: '', from, layers, bytes, madeAtMs: Date.now(), layout: IMAGE_LAYOUT }
       await writeFile(join(building, RECORD), JSON.stringify(record))
+      await seal(building, signal)
+      // one call covers the layers too, where thousands of files would each need an fsync
+      await syncFileSystems([building])
       const imageDir = join(this.#images, image.config.sha256)
       // another coordinator may have supplied it concurrently
       if (existsSync(imageDir)) await removeTree(building)
       else {
         renameSync(building, imageDir)
         this.#addToIndex(image.config.sha256, record)
+        await fsyncDirectory(this.#images)
       }
     } catch (error) {
       await removeTree(building)
@@ -244,7 +263,10 @@ export class DirectoryImageStore implements ImageStore {
       return await this.#withSenderLock(from, signal, async () => {
         while (this.#unpacking.has(dir)) await this.#unpacking.get(dir)
         if (hasLayer(dir)) return 0
-        const unpacked = unpackLayer(packed, dir, signal, { chargeInode, reader: this.#reader })
+        const unpacked = unpackLayer(packed, dir, signal, { chargeInode, reader: this.#reader }).then(async layer => {
+          await seal(dir, signal)
+          return layer
+        })
         const ended = unpacked.catch(() => undefined).finally(() => this.#unpacking.delete(dir))
         this.#unpacking.set(dir, ended)
         return (await unpacked).entries.length

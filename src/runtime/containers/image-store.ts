@@ -63,6 +63,8 @@ export interface ImageStore {
   /** whether each stored layer includes a copy of all lower layers */
   readonly copiesLayers?: boolean
   find: (key: string) => Promise<ReadyImage | undefined>
+  /** Reads all files of an image. False if it is absent. An engine's store cannot tell. */
+  isDamaged?: (key: string) => Promise<boolean>
   load: (image: Image, content: ImageContent, signal: AbortSignal) => Promise<void>
   list: () => Promise<readonly CachedTaskImage[]>
   /** Hides the image from `find` immediately. Returns false if a container is using it. */

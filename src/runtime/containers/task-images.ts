@@ -18,6 +18,8 @@ import { SharedLoad } from '../../util/shared-load.ts'
 import { diskFull, type Failure, TaskFailure } from '../failures.ts'
 import { engineIsGone } from './engine.ts'
 import type { ImageContent, ImageStore, ReadyImage } from './image-store.ts'
+import { abortable } from '../../util/deadline.ts'
+import { ImageChecks } from './image-checks.ts'
 
 /** Disk overhead per file or directory. */
 const INODE_BYTES = 4096
@@ -65,6 +67,7 @@ export class TaskImages {
   readonly #lastUsed = new Map<string, number>()
   /** per sender; see `#withSenderLock` */
   readonly #senderLocks = new Limiter(1)
+  readonly #checks: ImageChecks
   readonly #rates = new DocumentRates()
   #bytes = 0
   /** the size limit that each image has exceeded while it was unpacked, by `contentKey` */
@@ -79,6 +82,10 @@ export class TaskImages {
     this.#names = names
     this.#dir = dir
     this.#log = log
+    this.#checks = new ImageChecks(store, async key => {
+      this.#ready.delete(key)
+      if (await store.remove(key)) log(`Removed the image ${key}, whose copy failed its check or gave a wrong result`)
+    })
   }
 
   static async open(options: ImageOptions): Promise<TaskImages> {
@@ -131,6 +138,7 @@ export class TaskImages {
     const { maxBytes } = this.#rules
     this.#refCounts.set(key, (this.#refCounts.get(key) ?? 0) + 1)
     try {
+      await abortable(this.#checks.check(key, (this.#refCounts.get(key) ?? 0) > 1), signal)
       const cached = this.#ready.get(key) ?? (await this.#store.find(key))
       if (cached === undefined && maxBytes <= (this.#oversized.get(contentKey(image)) ?? -1)) throw tooLarge()
       // proof of possession: knowing a hash must not grant access to an image cached for someone else
@@ -198,6 +206,15 @@ export class TaskImages {
     if (this.#ready.has(key)) this.#lastUsed.set(key, Date.now())
     if (users > 0) this.#refCounts.set(key, users)
     else this.#refCounts.delete(key)
+  }
+
+  /** Has the next `acquire` check the image, unless it was checked for this report or a later one. */
+  doubt(image: Image, report: number): void {
+    this.#checks.doubt(image.config.sha256, report)
+  }
+
+  wasDamaged(image: Image, since: number): boolean {
+    return this.#checks.wasDamaged(image.config.sha256, since)
   }
 
   /** Invalidates an image that was removed from the engine externally. */
