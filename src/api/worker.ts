@@ -96,11 +96,11 @@ export interface ServedWorkerStatus extends WorkerStatus {
 
 /** Status and control routes for the machine's owner. */
 function workerRoutes(server: FastifyInstance, node: WorkerNode): void {
-  const startedAt = Date.now()
+  const startedAt = performance.now()
   const status = (): ServedWorkerStatus => ({
     role: 'worker',
     version: VERSION,
-    uptimeMs: Date.now() - startedAt,
+    uptimeMs: Math.round(performance.now() - startedAt),
     addresses: node.addresses(),
     unreached: node.unreached(),
     failedSelfTests: node.failedSelfTests(),

@@ -21,7 +21,7 @@ export function controlJob(turn: Turn, request: JobControl): void {
   const job = findJob(turn.state, request.jobId)
   const { record } = job
   const note = (changes: readonly SettingChange[] = []): void => {
-    const entry: HistoryEntry = { at: turn.now, user: request.user ?? record.user, action: request.kind }
+    const entry: HistoryEntry = { at: turn.date, user: request.user ?? record.user, action: request.kind }
     record.history = withEntry(record.history, changes.length === 0 ? entry : { ...entry, changes })
     turn.saveJob(job)
   }

@@ -81,7 +81,7 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
     turn.saveChunk(job, chunk)
   }
   returnEscrow(turn, job)
-  job.record.endedAt = turn.now
+  job.record.endedAt = turn.date
   delete job.record.pausedAt
   if (state === 'CANCELLED' || (state === 'COMPLETED' && job.record.failed > 0)) job.record.canRetry = true
   setState(turn, job, state)

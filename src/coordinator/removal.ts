@@ -36,16 +36,17 @@ export function collectGarbageIfDue(turn: Turn): void {
 
 function removeOldJobs(turn: Turn): void {
   const { config, jobs } = turn.state
-  if ((config.keepJobsMs ?? 0) === 0) return
+  const { keepJobsMs = 0 } = config
+  if (keepJobsMs === 0) return
   const awaited = awaitedJobs(turn.state)
   for (const job of jobs.values()) {
-    if (awaited.has(job.record.id)) continue
-    const until = jobExpiresAt(job.record, config.keepJobsMs)
-    if (until !== undefined && until <= turn.now && job.record.receiptDue !== true) removeJob(turn, job)
+    const { id, endedAt, neverExpires, receiptDue } = job.record
+    if (endedAt === undefined || neverExpires === true || receiptDue === true || awaited.has(id)) continue
+    if (turn.ageOf(endedAt) >= keepJobsMs) removeJob(turn, job)
   }
 }
 
-/** When a job expires. Undefined if it is still open or retention is unlimited. */
+/** When a job expires at the earliest. Undefined if it is still open or retention is unlimited. */
 export function jobExpiresAt({ endedAt, neverExpires }: JobRecord, keepJobsMs = 0): number | undefined {
   return endedAt === undefined || keepJobsMs === 0 || neverExpires ? undefined : endedAt + keepJobsMs
 }

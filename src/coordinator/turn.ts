@@ -61,7 +61,7 @@ export class Turn extends NodeTurn<CoordinatorState, CoordinatorEffect> {
 
   /** Applies a command to the ledger. Its writes join this turn's batch. */
   book(command: Omit<Booking, 'at' | 'incarnation'>): void {
-    const booking = Object.assign({}, command, { at: this.now, incarnation: this.state.incarnation })
+    const booking = Object.assign({}, command, { at: this.date, incarnation: this.state.incarnation })
     const { entry, writes } = this.state.ledger.apply(booking)
     this.write(...writes)
     for (const transfer of entry?.transfers ?? []) this.#collectPost(transfer)

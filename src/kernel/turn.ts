@@ -1,4 +1,4 @@
-import type { Write } from '../model/services.ts'
+import { type Calendar, calendarOf, type Write } from '../model/services.ts'
 import type { Message } from '../protocol/control.ts'
 
 /** The part of a node's state that every turn needs. */
@@ -20,16 +20,21 @@ export interface LogNote {
  * only then releases messages and effects. The last write of a key wins.
  */
 export class NodeTurn<State extends NodeState, Effect> {
-  /** milliseconds since the epoch */
+  /** steady milliseconds since the epoch, for deadlines */
   readonly now: number
+  /** what the machine's clock shows, for schedules and for dates that people read */
+  readonly date: number
+  readonly ageOf: Calendar['ageOf']
   readonly state: State
   sends: { readonly peer: string; readonly message: Message }[] = []
   readonly effects: (Effect | LogNote)[] = []
   readonly #writes = new Map<string, Write>()
 
-  constructor(state: State, now: number) {
+  constructor(state: State, now: number, calendar = calendarOf({ now: () => now })) {
     this.state = state
     this.now = now
+    this.date = calendar.date()
+    this.ageOf = calendar.ageOf
   }
 
   write(...writes: readonly Write[]): void {

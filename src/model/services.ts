@@ -111,6 +111,21 @@ export interface JournalArchive {
 /** Milliseconds since the epoch. */
 export interface Clock {
   now: () => number
+  /** read it with `calendarOf` */
+  readonly calendar?: Calendar
+}
+
+/** A node has two notions of time. `now` is steady, and serves deadlines. The date can be set, and serves people. */
+export interface Calendar {
+  /** What the machine's clock shows. It jumps either way when the clock is set. */
+  readonly date: () => number
+  /** How much time is known to have passed since the clock showed a date. Deletion by age must ask this. */
+  readonly ageOf: (date: number) => number
+}
+
+/** A clock without a calendar is one that nobody sets, such as a simulation's. */
+export function calendarOf(clock: Clock): Calendar {
+  return clock.calendar ?? { date: () => clock.now(), ageOf: date => Math.abs(clock.now() - date) }
 }
 
 /** A parameter everywhere, so that a seed can replay a whole run. */

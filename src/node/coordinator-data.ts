@@ -27,6 +27,7 @@ import { ownNumericClass } from './machine-watch.ts'
 import type { NodeStart } from './resource-stack.ts'
 import { SelfTests } from './self-tests.ts'
 import { systemClock, systemRandom } from './system-services.ts'
+import { NodeCalendar } from './node-calendar.ts'
 
 /** Log messages for the startup stages. */
 export const STARTUP_STAGES = {
@@ -56,6 +57,7 @@ export async function openCoordinatorData(start: NodeStart<CoordinatorOptions>, 
   const stored = opened.add('blobs', await openNodeBlobs(dataDir, log, signal))
   await requireOwnContent(database, stored, dataDir)
   const snapshots = await Snapshots.open(dataDir, database, stored)
+  const calendar = opened.add('calendar', new NodeCalendar(dataDir))
   const logs = opened.add(
     'logs',
     new JobLogs(join(dataDir, 'logs'), err => log.error({ err }, 'a job log could not be written'))
@@ -82,7 +84,8 @@ export async function openCoordinatorData(start: NodeStart<CoordinatorOptions>, 
   selfTests.onChange = () => (config.platforms = selfTests.usable(executors.keys()))
   config.numericClass = await ownNumericClass(hardware)
   log.debug({ platforms: config.platforms }, STARTUP_STAGES.machine)
-  return { ...start, identity, database, stored, snapshots, logs, state, caches, containers, executors, memoryMiB }
+  const parts = { identity, database, stored, snapshots, logs, calendar, state, caches, containers, executors }
+  return { ...start, ...parts, memoryMiB }
 }
 
 function configFor(options: CoordinatorOptions) {

@@ -118,7 +118,7 @@ interface Later {
 }
 
 /** Opens the content, the journal archive, and the service's secrets and data sources. */
-async function openStorage({ options, opened, state, database, stored }: CoordinatorData, later: Later) {
+async function openStorage({ options, opened, state, database, stored, calendar }: CoordinatorData, later: Later) {
   const { dataDir, log } = options
   const store = withCorruptionHandler(database, error => later.loop().fail(error))
   const blobs = opened.add(
@@ -138,7 +138,8 @@ async function openStorage({ options, opened, state, database, stored }: Coordin
   const serviceOptions = {
     dataDir,
     store,
-    clock: systemClock,
+    // keys, invitations and the like expire at a date
+    clock: { now: calendar.date, calendar },
     random: systemRandom,
     allowInnerSources: options.allowInnerSources === true,
     routers: () => routers.found,
@@ -254,7 +255,7 @@ function ioOf(data: CoordinatorData, storage: Storage, later: Later): Coordinato
     referencedBlocks: () => later.service?.orders.referencedBlocks(),
     locks,
     limiters: new Map(),
-    clock: systemClock,
+    clock: { now: systemClock.now, calendar: data.calendar },
     random: systemRandom,
     log,
     post: event => later.loop().post(event),
@@ -265,14 +266,14 @@ function ioOf(data: CoordinatorData, storage: Storage, later: Later): Coordinato
   return { ...io, storage: new JobStorages(io) }
 }
 
-function startLoop({ options, opened, fail }: CoordinatorData, io: CoordinatorIo): CoordinatorLoop {
+function startLoop({ options, opened, fail, calendar }: CoordinatorData, io: CoordinatorIo): CoordinatorLoop {
   const { state, store, archive, log } = io
   const effectRunner = opened.add('steps', new EffectRunner(io))
   const loop = opened.add(
     'loop',
     new EventLoop<CoordinatorEvent, Turn>({
       core: {
-        begin: now => new Turn(state, now),
+        begin: now => new Turn(state, now, calendar),
         handle: handleCoordinatorEvent,
         finish: finishCoordinatorTurn,
         runEffects: async turn => {

@@ -2,6 +2,7 @@ import type { ReachOptions, TransportOptions } from '../network/transport.ts'
 import type { ContainerOptions } from '../runtime/containers/owner-settings.ts'
 import { VERSION } from '../util/program-files.ts'
 import type { ColocatedNode } from './own-cluster.ts'
+import { systemClock } from './system-services.ts'
 
 type NetworkOptions = Pick<
   TransportOptions,
@@ -22,7 +23,7 @@ export function baseTransportOptions(
   role: TransportOptions['role'],
   { dataDir, listen, peers, mdns, profile, reach, log, onConnection }: CommonNodeOptions,
   name: () => string | undefined = () => undefined
-): NetworkOptions & ReachOptions & Pick<TransportOptions, 'role' | 'hello'> {
+): NetworkOptions & ReachOptions & Pick<TransportOptions, 'role' | 'hello' | 'clock'> {
   const hello: TransportOptions['hello'] = () => ({ version: 1, role, agent: `nightshift/${VERSION}`, name: name() })
-  return { dataDir, listen, peers, mdns, profile, ...reach, role, hello, log, onConnection }
+  return { dataDir, listen, peers, mdns, profile, ...reach, role, hello, log, onConnection, clock: systemClock }
 }

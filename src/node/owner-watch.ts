@@ -290,16 +290,17 @@ class TrafficHistory {
     const more = Math.max(0, total - this.#counted)
     this.#counted = total
     if (more > 0) this.#days.set(day, (this.#days.get(day) ?? 0) + more)
-    for (const old of this.#days.keys()) if (old <= day - RETENTION_DAYS) this.#days.delete(old)
-    if (more === 0 || now - this.#writtenAt < WRITE_MS) return
+    // by count and not by date, which may be wrong
+    for (const old of [...this.#days.keys()].slice(0, -RETENTION_DAYS)) this.#days.delete(old)
+    if (more === 0 || Math.abs(now - this.#writtenAt) < WRITE_MS) return
     this.#writtenAt = now
     this.#writing = this.#writing.then(async () => await this.#write())
   }
 
   /** Bytes of the last `days` days, today included. */
   within(days: number, now: number): number {
-    const first = Math.floor(now / DAY_MS) - days + 1
-    return [...this.#days].reduce((sum, [day, bytes]) => (day >= first ? sum + bytes : sum), 0)
+    const today = Math.floor(now / DAY_MS)
+    return [...this.#days].reduce((sum, [day, bytes]) => (day > today - days && day <= today ? sum + bytes : sum), 0)
   }
 
   async close(): Promise<void> {

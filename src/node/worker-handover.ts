@@ -18,7 +18,7 @@ export async function handOver(
   tick: () => Promise<void>,
   hurry: AbortSignal
 ): Promise<void> {
-  const lifeLeftMs = (ephemeral?.workUntil ?? Infinity) + EPHEMERAL_OVERTIME_MS - systemClock.now()
+  const lifeLeftMs = (ephemeral?.workUntil ?? Infinity) + EPHEMERAL_OVERTIME_MS - systemClock.date()
   const forResults = deadline(HANDOVER_MS, hurry)
   const forCheckpoints = deadline(Math.max(0, Math.min(CHECKPOINT_HANDOVER_MS, lifeLeftMs)), hurry)
   do {

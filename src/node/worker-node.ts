@@ -43,6 +43,8 @@ import { DRAIN_MS, type WorkerOptions } from './worker-options.ts'
 import { WorkerPlatforms } from './worker-platforms.ts'
 import { startWorkerWatches, type WorkerLoop } from './worker-watches.ts'
 import { KeepAwake } from './keep-awake.ts'
+import type { OwnerCommand } from '../worker/owner/allowance.ts'
+import { NodeCalendar } from './node-calendar.ts'
 
 /** At shutdown every process gets SIGTERM, and a task may get it before its worker. */
 const SIGNAL_LAG_MS = 300
@@ -90,6 +92,7 @@ async function openShared(data: WorkerData, { caches, platforms, post, transport
   const { options, opened, isolation, state, blobs, slots } = data
   const { dataDir, log } = options
   const { gpus } = platforms
+  const calendar = opened.add('calendar', new NodeCalendar(dataDir))
   const given = new ContentProvenance()
   const locks = new ContentLocks()
   const meter = new BandwidthMeter(systemClock, (await readMeasured(dataDir)).bandwidth)
@@ -99,7 +102,10 @@ async function openShared(data: WorkerData, { caches, platforms, post, transport
   opened.add('peer content', peers)
   const beforeResult =
     options.ephemeral?.signalReachesTasks === true ? opened.add('signals', watchStopWarning()).beforeResult : undefined
-  const commands = await CommandWorker.open({ dataDir, isolation, state, admission, gpus, peers, log, beforeResult })
+  const commands = await CommandWorker.open(
+    { dataDir, isolation, state, admission, gpus, peers, log, beforeResult },
+    calendar
+  )
   opened.add('commands', commands)
   const inbox = new LeaseInbox({ state, blobs, locks, given, log, post })
   const buckets = new BucketTransfers({
@@ -112,7 +118,8 @@ async function openShared(data: WorkerData, { caches, platforms, post, transport
     routers: () => transport().seenAt()
   })
   opened.add('bucket transfers', buckets)
-  return { buckets, caches, platforms, post, given, locks, meter, admission, peers, beforeResult, commands, inbox }
+  const content = { buckets, caches, given, locks, meter, peers, inbox }
+  return { ...content, platforms, post, admission, beforeResult, commands, calendar }
 }
 
 function transportOptions(
@@ -193,11 +200,11 @@ function startTasks({ options, opened, state, blobs, slots }: WorkerData, shared
   return { hook, runner, effectRunner }
 }
 
-function startLoop(data: WorkerData, { commands }: Shared, { hook, effectRunner }: Tasks): WorkerLoop {
+function startLoop(data: WorkerData, { commands, calendar }: Shared, { hook, effectRunner }: Tasks): WorkerLoop {
   const { options, opened, state, store } = data
   const loop = new EventLoop<WorkerEvent, WorkerTurn>({
     core: {
-      begin: now => new WorkerTurn(state, now),
+      begin: now => new WorkerTurn(state, now, calendar),
       handle: handleWorkerEvent,
       finish: finishWorkerTurn,
       runEffects: async turn => {
@@ -226,9 +233,16 @@ function handleOf(
   { options, opened, closing, failed, identity, isolation, slots, state }: WorkerData,
   parts: Shared & Tasks & { transport: Transport; loop: WorkerLoop; history: WorkHistory }
 ): WorkerNode {
-  const { transport, loop, history, commands, effectRunner, platforms } = parts
+  const { transport, loop, history, commands, effectRunner, platforms, calendar } = parts
   const { dataDir, ownerSettings } = options
   const lending = opened.add('lending', new LendingUpdates({ dataDir, state, platforms, transport, loop }))
+  // A pause that was given in this process keeps its length when the clock is set.
+  let given: OwnerCommand | null = null
+  calendar.onJump = byMs => {
+    if (given?.kind !== 'pause' || given.until === undefined || given.until <= calendar.date() - byMs) return
+    given = { ...given, until: given.until + byMs }
+    loop.post({ kind: 'owner', news: { command: given } })
+  }
   return {
     peerId: identity.peerId,
     addresses: transport.addresses,
@@ -238,11 +252,16 @@ function handleOf(
     isolation: isolation ?? 'container',
     slots,
     failed,
-    setOwnerCommand: async command => await loop.request({ kind: 'owner', news: { command } }),
+    setOwnerCommand: async command => {
+      // first, so that an earlier jump does not move it
+      calendar.date()
+      given = command
+      await loop.request({ kind: 'owner', news: { command } })
+    },
     drain: async () => await loop.request({ kind: 'drain' }),
     reloadLending: async () => await lending.reload(),
     lendingEnded: lending.ended,
-    status: () => workerStatus(state, systemClock.now(), commands.running()),
+    status: () => workerStatus(state, systemClock.now(), commands.running(), calendar.date()),
     coordinatorAccounts: () => coordinatorAccounts(state, systemClock.now()),
     daysOfWork: () => daysOfWork(state),
     history: () => history.jobs(),

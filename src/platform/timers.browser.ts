@@ -55,3 +55,8 @@ export async function yieldToIo(): Promise<void> {
 
 /** Browsers do not warn of many listeners. */
 export function expectManyListeners(..._signals: readonly AbortSignal[]): void {}
+
+/** Browsers have no clock that counts sleep, so any later date is taken for one. */
+export function uptimeMs(): number {
+  return Date.now()
+}

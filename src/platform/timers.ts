@@ -1,4 +1,5 @@
 import { setMaxListeners } from 'node:events'
+import { uptime } from 'node:os'
 import { setImmediate as immediate, setTimeout as timeout } from 'node:timers/promises'
 
 export type Timer = ReturnType<typeof setTimeout>
@@ -42,4 +43,9 @@ export async function yieldToIo(): Promise<void> {
  */
 export function expectManyListeners(...signals: readonly AbortSignal[]): void {
   setMaxListeners(Infinity, ...signals)
+}
+
+/** Time since the machine has booted, sleep included. Setting the date does not change it. */
+export function uptimeMs(): number {
+  return uptime() * 1000
 }

@@ -4,7 +4,7 @@ import type { JobAccess } from '../coordinator/access/jobs.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { JobView } from '../model/job.ts'
 import { LIMITS } from '../model/limits.ts'
-import type { Clock, Random, Store } from '../model/services.ts'
+import { calendarOf, type Clock, type Random, type Store } from '../model/services.ts'
 import type { JobState } from '../model/states.ts'
 import type { Connections } from '../network/network-guard.ts'
 import { deadline } from '../util/deadline.ts'
@@ -194,7 +194,8 @@ export class Webhooks {
     let next = Infinity
     for (const delivery of this.#waiting.values()) {
       if (this.#sending.has(delivery.id)) continue
-      if (delivery.nextAt > now) next = Math.min(next, delivery.nextAt)
+      // a delivery from the future was made before the clock was set back
+      if (delivery.nextAt > now && delivery.madeAt <= now) next = Math.min(next, delivery.nextAt)
       else this.#trySend(delivery)
     }
     if (next < Infinity) this.#timer = setTimeout(() => this.#sendDue(), next - now).unref()
@@ -228,13 +229,13 @@ export class Webhooks {
     const place = [delivery.webhookId, delivery.seq] as const
     // A delivery created during its webhook's removal would otherwise retry in a busy loop.
     const isRemoved = !this.#hooks.has(delivery.webhookId)
-    if (error === undefined || isRemoved || now - delivery.madeAt > MAX_DELIVERY_AGE_MS) {
+    if (error === undefined || isRemoved || calendarOf(clock).ageOf(delivery.madeAt) > MAX_DELIVERY_AGE_MS) {
       await store.batch([DELIVERIES.delete(place)])
       this.#waiting.delete(delivery.id)
     } else {
       const failures = delivery.failures + 1
       const delay = Math.max(Math.min(waitMs, MAX_DELIVERY_AGE_MS), backoff(RETRY, failures, Math.random()))
-      const later = { ...delivery, failures, nextAt: now + delay }
+      const later = { ...delivery, failures, madeAt: Math.min(delivery.madeAt, now), nextAt: now + delay }
       // Update memory first, so that it backs off behind untried deliveries even if the disk is full.
       this.#waiting.delete(later.id)
       this.#waiting.set(later.id, later)

@@ -8,7 +8,7 @@ import { sendOffers } from './bidding.ts'
 import { resumeAfterRejection, rejectCoordinator } from './coordinator-session.ts'
 import { countLoss } from './billing/credit.ts'
 import { isNearlyFull, LOW_DISK_FRACTION } from './eligibility.ts'
-import { type Allowance, allowanceOf, type OwnerCommand, unlimited } from './owner/allowance.ts'
+import { type Allowance, allowanceOf, type OwnerCommand, unlimited, withCommand } from './owner/allowance.ts'
 import { appDenied, coordinatorDenied, drainingReason, runShareOf } from './owner/restrictions.ts'
 import type { Machine, OwnerUpdate, WorkerState, WorkerTurn } from './state.ts'
 
@@ -94,8 +94,8 @@ export function updateAllowance(turn: WorkerTurn): boolean {
   const before = owner.allowance
   const allowed =
     owner.rules === undefined
-      ? unlimited(owner.capacity)
-      : allowanceOf(owner.rules, owner.capacity, owner.seen, owner.command, turn.now, before)
+      ? withCommand(unlimited(owner.capacity), owner.command, turn.date)
+      : allowanceOf(owner.rules, owner.capacity, owner.seen, owner.command, turn.date, before)
   // suspended tasks would never finish during a drain, so release them
   owner.allowance = allowed.suspended && draining !== undefined ? { ...allowed, release: true } : allowed
   if (owner.allowance.takesWork && !canEnforceRunShare(turn.state)) {

@@ -171,7 +171,8 @@ export function forgetOldCheckpoints(turn: WorkerTurn): void {
   const { attempts, coordinators } = turn.state
   for (const [key, attempt] of attempts.unfinished) {
     if (attempt.state !== 'QUEUED' || coordinators.get(attempt.coordinator)?.admitted === true) continue
-    if (turn.now - (attempt.checkpoint?.savedAtMs ?? turn.now) >= OFFLINE_HOLD_MS) removeAttempt(turn, key, attempt)
+    const savedAt = attempt.checkpoint?.savedAtMs ?? turn.now
+    if (Math.min(turn.now - savedAt, turn.ageOf(savedAt)) >= OFFLINE_HOLD_MS) removeAttempt(turn, key, attempt)
   }
 }
 

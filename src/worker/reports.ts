@@ -75,7 +75,12 @@ export interface WorkerStatus {
   readonly pending: string
 }
 
-export function workerStatus(state: WorkerState, now: number, commands: readonly RunningTask[] = []): WorkerStatus {
+export function workerStatus(
+  state: WorkerState,
+  now: number,
+  commands: readonly RunningTask[] = [],
+  date = now
+): WorkerStatus {
   const { owner, coordinators } = state
   const { allowance } = owner
   const containersRefused = whyNoContainers(state, {})
@@ -112,7 +117,7 @@ export function workerStatus(state: WorkerState, now: number, commands: readonly
     ...(unenforced === undefined || containersRefused !== undefined ? {} : { containersUnenforced: unenforced }),
     ...(gpusRefused === undefined ? {} : { gpusRefused }),
     machine: state.machine,
-    freeFor: freeForMs(state, now),
+    freeFor: freeForMs(state, date),
     running: running
       .map(attempt => ({
         job: attempt.id.jobId,

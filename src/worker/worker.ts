@@ -137,6 +137,7 @@ export const KEEP_RESULT_MS = OFFLINE_HOLD_MS
 function forgetOldResults(turn: WorkerTurn): void {
   for (const [key, attempt] of turn.state.attempts) {
     if (!isFinished(attempt) || turn.now - attempt.finishedAtMs < KEEP_RESULT_MS) continue
+    if (turn.ageOf(attempt.finishedAtMs) < KEEP_RESULT_MS) continue
     noteNeverDecided(turn, attempt)
     countLoss(turn, attempt)
     removeAttempt(turn, key, attempt)

@@ -21,6 +21,7 @@ import { commandReceipt, type EndedCommand } from './committed/receipt.ts'
 import { CommittedResults } from './committed/results.ts'
 import { type ClientProgress, JobRecorder, type RecordedAttempt } from './job-recorder.ts'
 import type { CommandJobRecord } from '../../service/records.ts'
+import { calendarOf } from '../../model/services.ts'
 
 const SAVE_INTERVAL_MS = 1000
 const OUTPUT_POLL_MS = 1000
@@ -55,7 +56,7 @@ export class CommandHistory {
   readonly #jobs = new Map<string, JobRecorder>()
   /** the jobs that a restart has interrupted, until their clients open them again */
   readonly #interrupted = new Set<JobRecorder>()
-  readonly #loadedAt = Date.now()
+  readonly #loadedAt = performance.now()
   #writing = Promise.resolve()
 
   /** @param dir holds a file of attempts and a commit log for each job */
@@ -302,14 +303,15 @@ export class CommandHistory {
   }
 
   async removeExpired(): Promise<void> {
-    if (Date.now() - this.#loadedAt > REOPEN_TIMEOUT_MS) {
+    if (performance.now() - this.#loadedAt > REOPEN_TIMEOUT_MS) {
       for (const recorder of this.#interrupted) recorder.end({ state: 'FAILED', machines: [], error: INTERRUPTED })
       this.#interrupted.clear()
     }
     const { keepJobsMs = 0 } = this.#io.state.config
     if (keepJobsMs === 0) return
+    const { ageOf } = calendarOf(this.#io.clock)
     for (const [id, { record }] of this.#jobs)
-      if ((record.endedAt ?? Infinity) + keepJobsMs < Date.now() && !awaitedJobs(this.#io.state).has(id))
+      if (record.endedAt !== undefined && ageOf(record.endedAt) > keepJobsMs && !awaitedJobs(this.#io.state).has(id))
         await this.remove(id)
   }
 

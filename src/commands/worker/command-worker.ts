@@ -33,6 +33,7 @@ import { FileCache } from './file-cache.ts'
 import { HeldResults } from './held-results.ts'
 import { WorkerJob } from './worker-job.ts'
 import { counted } from '../../model/labels.ts'
+import type { Calendar } from '../../model/services.ts'
 
 const IDLE_POLL_MS = 50
 /** For a stopping worker's commands to save their checkpoints and send them. */
@@ -82,7 +83,8 @@ export class CommandWorker implements CommandServer {
   readonly #closing = new Set<Promise<void>>()
 
   static async open(
-    options: Omit<CommandHost, 'cache' | 'roots' | 'venvs' | 'memory' | 'forcedView'>
+    options: Omit<CommandHost, 'cache' | 'roots' | 'venvs' | 'memory' | 'forcedView'>,
+    { ageOf }: Calendar
   ): Promise<CommandWorker> {
     const dataDir = await realpath(options.dataDir)
     const worker = new CommandWorker({
@@ -95,7 +97,7 @@ export class CommandWorker implements CommandServer {
       memory: new MemoryPool(() => options.state.owner.allowance.memoryMiB)
     })
     await worker.#removeScratch()
-    for (const held of HeldResults.load(worker.#heldRoot, OFFLINE_HOLD_MS)) {
+    for (const held of HeldResults.load(worker.#heldRoot, date => ageOf(date) > OFFLINE_HOLD_MS)) {
       const { peer, jobId } = held.job
       worker.#close(worker.#entries.get(keyOf(peer, jobId)))
       worker.#detach(worker.#add({ peer, jobId, held }))

@@ -52,12 +52,12 @@ export class HeldResults {
   #writing = Promise.resolve()
   #hasDirectory = false
 
-  /** Reads what an earlier start has left in `root`, and removes what is torn or older than `maxAgeMs`. */
-  static load(root: string, maxAgeMs: number): HeldResults[] {
+  /** Reads what an earlier start has left in `root`, and removes what is torn or too old. */
+  static load(root: string, isTooOld: (changedAt: number) => boolean): HeldResults[] {
     return listNamesIfReadable(root).flatMap(name => {
       const dir = join(root, name)
       const job = tryReadJson<HeldJob>(join(dir, OWNER_FILE))
-      if (job === undefined || Date.now() - statSync(dir).mtimeMs > maxAgeMs) {
+      if (job === undefined || isTooOld(statSync(dir).mtimeMs)) {
         removeEntry(dir)
         return []
       }

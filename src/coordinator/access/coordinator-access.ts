@@ -18,6 +18,7 @@ import { isNewer, versionOfAgent } from '../../model/versions.ts'
 import { findWorker } from '../reports/find-worker.ts'
 import { sharedAddressAmong } from '../reports/shared-addresses.ts'
 import type { SharedAddress } from '../../model/shared-address.ts'
+import { calendarOf } from '../../model/services.ts'
 
 /** Offline machines listed in the status. */
 const MAX_OFFLINE_LISTED = 10
@@ -48,7 +49,7 @@ export class CoordinatorAccess {
     this.ephemeral = new EphemeralAccess(io)
     this.images = io.images
     this.#io = io
-    this.#startedAt = io.clock.now()
+    this.#startedAt = calendarOf(io.clock).date()
   }
 
   status() {
@@ -56,7 +57,7 @@ export class CoordinatorAccess {
     return {
       peerId: state.self,
       version: VERSION,
-      uptimeMs: clock.now() - this.#startedAt,
+      uptimeMs: Math.round(calendarOf(clock).ageOf(this.#startedAt)),
       incarnation: state.incarnation,
       addresses: transport.addresses(),
       unreached: transport.unreached(),

@@ -182,7 +182,7 @@ export function noFundsReason(turn: Turn, job: Job, price: bigint): Reason {
         `to raise it: nightshift job update ${id} --budget ${suggestedAmount(budget + (rest > budget ? rest : budget))}`
     )
   if (inLimit !== undefined && (inLimit < price || inLimit < inAccount)) {
-    const limit = suggestedAmount(spentIn(spendingOf(state, user), turn.now) + inLimit + rest)
+    const limit = suggestedAmount(spentIn(spendingOf(state, user), turn.date) + inLimit + rest)
     return reason('MONTHLY_LIMIT', `${limitText(turn, user)}; ${next}: ${limitRemedy(user, limit)}`)
   }
   const remedy = topUpRemedy(state, job.record, suggestedAmount(rest))

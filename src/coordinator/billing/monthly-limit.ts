@@ -8,14 +8,14 @@ import type { Turn } from '../turn.ts'
 const MAX_MONTHS = 24
 
 /** The calendar month, in UTC, as `2026-12`. */
-const monthOf = (now: number): string => new Date(now).toISOString().slice(0, 7)
+const monthOf = (date: number): string => new Date(date).toISOString().slice(0, 7)
 
-export const spentIn = ({ months }: Spending, now: number): bigint => months[monthOf(now)] ?? 0n
+export const spentIn = ({ months }: Spending, date: number): bigint => months[monthOf(date)] ?? 0n
 
 /** @param units negative for a refund, which may exceed this month's spending */
-function withSpending(spending: Spending, now: number, units: bigint): Spending {
-  const sum = spentIn(spending, now) + units
-  const months = Object.entries({ ...spending.months, [monthOf(now)]: sum > 0n ? sum : 0n })
+function withSpending(spending: Spending, date: number, units: bigint): Spending {
+  const sum = spentIn(spending, date) + units
+  const months = Object.entries({ ...spending.months, [monthOf(date)]: sum > 0n ? sum : 0n })
   const newest = months.sort(([a], [b]) => (a < b ? 1 : -1)).slice(0, MAX_MONTHS)
   return { ...spending, months: Object.fromEntries(newest) }
 }
@@ -26,7 +26,7 @@ export function spendingOf({ spending }: CoordinatorState, user: string): Spendi
 
 /** @param units negative for a refund */
 export function countSpending(turn: Turn, user: string, units: bigint): void {
-  save(turn, user, withSpending(spendingOf(turn.state, user), turn.now, units))
+  save(turn, user, withSpending(spendingOf(turn.state, user), turn.date, units))
 }
 
 /** @param limit units per month; undefined removes the limit */
@@ -41,10 +41,10 @@ function save(turn: Turn, user: string, spending: Spending): void {
 }
 
 /** Units left of the user's monthly limit; undefined without a limit. */
-export function limitLeft({ state, now }: Turn, user: string): bigint | undefined {
+export function limitLeft({ state, date }: Turn, user: string): bigint | undefined {
   const spending = spendingOf(state, user)
   if (spending.limit === undefined) return undefined
-  const left = spending.limit - spentIn(spending, now)
+  const left = spending.limit - spentIn(spending, date)
   return left > 0n ? left : 0n
 }
 
@@ -55,11 +55,11 @@ export function checkLimit(turn: Turn, user: string, units: bigint): void {
   throw new NightshiftError('NS_E_FUNDS', limitText(turn, user), { remedy: limitRemedy(user) })
 }
 
-export function limitText({ state, now }: Turn, user: string): string {
+export function limitText({ state, date }: Turn, user: string): string {
   const spending = spendingOf(state, user)
   const limit = formatByc(spending.limit ?? 0n)
-  const spent = formatByc(spentIn(spending, now))
-  return `the jobs of ${user} may cost ${limit} BYC a month, and have taken ${spent} BYC in ${monthOf(now)}`
+  const spent = formatByc(spentIn(spending, date))
+  return `the jobs of ${user} may cost ${limit} BYC a month, and have taken ${spent} BYC in ${monthOf(date)}`
 }
 
 export function limitRemedy(user: string, amount = 'BYC'): string {

@@ -252,7 +252,7 @@ function onLaterIncarnation(turn: Turn, worker: string, wire: WireIncarnation): 
 /** Takes a checkpoint after enough entries or idle time, unless the ledger is behind. */
 export function checkpointWhenDue(turn: Turn): void {
   const { ledger, config } = turn.state
-  if (!ledgerIsBehind(turn.state) && checkpointIsDue(ledger, turn.now, config.checkpointEvery)) turn.checkpoint()
+  if (!ledgerIsBehind(turn.state) && checkpointIsDue(ledger, turn.date, config.checkpointEvery)) turn.checkpoint()
 }
 
 /**

@@ -35,6 +35,7 @@ import { checkComparisonSettings } from '../../model/job-comparison.ts'
 import { checkJobRules } from '../../data/compare/rules.ts'
 import { findWorker } from '../reports/find-worker.ts'
 import { viewMachines } from '../reports/views.ts'
+import { calendarOf } from '../../model/services.ts'
 
 /** The submitting user; default: the coordinator's owner. */
 export interface Submitter {
@@ -95,7 +96,7 @@ export async function resolveJobRequest(
     id,
     user,
     spec: { ...spec, params, ...(images === undefined ? {} : { images }) },
-    createdAt: now,
+    createdAt: calendarOf(io.clock).date(),
     startedAt: now,
     budget,
     maxPrice: maxPriceOf(spec, budget),

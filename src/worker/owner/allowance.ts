@@ -39,6 +39,19 @@ export function unlimited(capacity: Capacity): Allowance {
   return { ...capacity, gpus: true, takesWork: true, suspended: false, release: false, inUse: false }
 }
 
+/** The owner's manual override, which also applies where there are no rules. */
+export function withCommand(allowance: Allowance, command: OwnerCommand | undefined, date: number): Allowance {
+  if (command?.kind === 'finish') {
+    const why = reason('FINISHING', 'finishes what runs and takes nothing more, until "nightshift node resume"')
+    return { ...allowance, takesWork: false, reason: why }
+  }
+  if (command === undefined || (command.until ?? Infinity) <= date) return allowance
+  const { until, release } = command
+  const text = until === undefined ? 'paused by its owner, until "nightshift node resume"' : 'paused by its owner'
+  const paused = { ...allowance, takesWork: false, suspended: true, release, reason: reason('OWNER_PAUSED', text) }
+  return until === undefined ? paused : { ...paused, until }
+}
+
 /**
  * Evaluates the owner's rules. The first rule that stops work supplies the reason, and a manual pause takes
  * precedence.
@@ -74,15 +87,8 @@ export function allowanceOf(
     reason: why,
     ...rest
   })
-  if (command?.kind === 'pause' && (command.until ?? Infinity) > now) {
-    return stop(
-      reason(
-        'OWNER_PAUSED',
-        `paused by its owner${command.until === undefined ? ', until "nightshift node resume"' : ''}`
-      ),
-      { release: command.release, ...(command.until === undefined ? {} : { until: command.until }) }
-    )
-  }
+  const commanded = withCommand(limited, command, now)
+  if (commanded.suspended) return commanded
   if (!schedule.open)
     return stop(
       reason('OUTSIDE_HOURS', 'outside the hours its owner set'),
@@ -117,12 +123,7 @@ export function allowanceOf(
         `${gib(seen.diskBytes)} of the ${rules.diskGib} GiB of disk space its owner gives are used up`
       )
     }
-  if (command?.kind === 'finish')
-    return {
-      ...limited,
-      takesWork: false,
-      reason: reason('FINISHING', 'finishes what runs and takes nothing more, until "nightshift node resume"')
-    }
+  if (!commanded.takesWork) return commanded
   if (inUse && (limited.tasks < capacity.tasks || cores < 1))
     return {
       ...limited,

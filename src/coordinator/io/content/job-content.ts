@@ -27,13 +27,7 @@ import {
 import type { CoordinatorIo } from '../coordinator-io.ts'
 import { blocksOf } from '../job-images.ts'
 import { listedOutputs } from './output-list.ts'
-import {
-  expireOldUploads,
-  revokeContentAccess,
-  isAwaitedUpload,
-  LOOSE_TTL_MS,
-  markUploadsUsed
-} from './user-content.ts'
+import { expireOldUploads, revokeContentAccess, isAwaitedUpload, isOverdue, markUploadsUsed } from './user-content.ts'
 import { hasResults } from '../../kept-results.ts'
 
 const DELETE_BATCH = 256
@@ -171,7 +165,7 @@ async function deleteLooseBlocks({
     // a job that is being submitted locks the files of its blocks
     if (referenced.has(hash) || files.some(({ sha256 }) => locks.isLocked(sha256))) continue
     const seenAt = await Promise.all(files.map(async ({ sha256 }) => (await LOOSE.get(store, sha256)) ?? 0))
-    if (Math.abs(clock.now() - Math.max(...seenAt)) <= LOOSE_TTL_MS) continue
+    if (!isOverdue(clock, Math.max(0, ...seenAt))) continue
     const loose = files.map(({ sha256 }) => LOOSE.put(sha256, 0))
     await blocks.deleteUntagged(hash, loose)
   }
@@ -181,7 +175,7 @@ async function deleteLooseBlocks({
 async function deleteLooseContent(io: CoordinatorIo): Promise<void> {
   const due: string[] = []
   for await (const [sha256, seenAt] of LOOSE.entries(io.store)) {
-    const isOld = Math.abs(io.clock.now() - seenAt) > LOOSE_TTL_MS
+    const isOld = isOverdue(io.clock, seenAt)
     if (isOld && !io.locks.isLocked(sha256) && !(await isAwaitedUpload(io, sha256))) due.push(sha256)
     if (due.length >= MAX_LOOSE_PER_PASS) break
   }

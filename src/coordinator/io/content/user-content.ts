@@ -7,6 +7,7 @@ import type { CoordinatorIo } from '../coordinator-io.ts'
 import { blocksOf } from '../job-images.ts'
 import { LOCK_MS } from './job-locks.ts'
 import { hasResults } from '../../kept-results.ts'
+import { calendarOf, type Clock } from '../../../model/services.ts'
 
 // Per-user access to blobs: a user has what they uploaded and what their jobs reference. Access and retention are
 // independent of other users, or deduplication would be a side channel that reveals what others store.
@@ -94,6 +95,11 @@ export async function isAwaitedUpload(io: CoordinatorIo, sha256: string): Promis
   return false
 }
 
+/** Whether loose content of this time has had its day. The time 0 marks content that is due at once. */
+export function isOverdue(clock: Clock, seenAt: number): boolean {
+  return seenAt === 0 || Math.min(Math.abs(clock.now() - seenAt), calendarOf(clock).ageOf(seenAt)) > LOOSE_TTL_MS
+}
+
 export async function expireOldUploads({ store, clock, locks }: CoordinatorIo, signal: AbortSignal): Promise<void> {
   const old: string[] = []
   const flush = async (): Promise<void> => {
@@ -103,7 +109,7 @@ export async function expireOldUploads({ store, clock, locks }: CoordinatorIo, s
     if (keys.length > 0) await store.batch(keys.map(key => UPLOADS.delete(key)))
   }
   for await (const [key, at] of UPLOADS.entries(store))
-    if (Math.abs(clock.now() - at) > LOOSE_TTL_MS && old.push(key) >= HASHES_PER_WRITE) await flush()
+    if (isOverdue(clock, at) && old.push(key) >= HASHES_PER_WRITE) await flush()
   await flush()
 }
 
