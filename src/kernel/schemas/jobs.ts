@@ -368,7 +368,14 @@ export const JOB_SCHEMAS = {
   'own-work': object({ worker: text, units }),
   batch: object({
     worker: text,
-    draw: object({ results: list(tuple([number, number, text])), drawn: list(number), passes: number }),
+    draw: object({
+      results: list(tuple([number, number, text])),
+      drawn: list(number),
+      passes: number,
+      rounding: optional(oneOf('up', 'random'))
+    }),
+    isExempt: flag,
+    hasPassed: flag,
     told: flag
   })
 }
