@@ -169,10 +169,25 @@ export async function countChunks(
   return counted(found)
 }
 
-/** The chunks of a listing, of which each object is one. */
-export function countObjects(files: readonly { readonly size?: number }[]): ChunkCount {
+/**
+ * The chunks of a remote input, which a plan lists but does not read.
+ * @param files empty if the listing has failed
+ */
+export function countListed(
+  { partitioner, params }: JobSpec,
+  files: readonly { readonly size?: number }[],
+  assumed: number | undefined
+): ChunkCount {
   const bytes = files.reduce((sum, { size = 0 }) => sum + size, 0)
-  return { count: files.length, inputBytes: Math.ceil(bytes / files.length), exact: true }
+  const { n, num_replicas: replicas } = params.partitioner
+  const isReplicated = isBuiltin(partitioner, 'replicate')
+  if (files.length > 0 && (isReplicated || isBuiltin(partitioner, 'passthrough'))) {
+    const count = files.length * (isReplicated ? Number(n ?? replicas) : 1)
+    return { count, inputBytes: Math.ceil(bytes / files.length), exact: true }
+  }
+  const count = assumed ?? Math.max(1, files.length)
+  const why = files.length === 0 ? 'the input was not listed' : 'a plan does not read a remote input; see --chunks'
+  return { count, inputBytes: Math.ceil(bytes / count), exact: false, why }
 }
 
 function checkCount(count: number): void {
@@ -253,7 +268,7 @@ async function* storedChunks(
     if (isBuiltin(spec.assembler, builtin)) await io.store.batch([CUTS.put(job.record.id, notes)])
   }
   try {
-    yield* store(content, builtinChunks(io, job.record, builtin, { ...options, note }, step.count), signal)
+    yield* store(content, builtinChunks(io, job.record, builtin, { ...options, note }, step.count), spec.source, signal)
   } finally {
     step.end()
   }
@@ -319,17 +334,24 @@ function defaultChunkBytes({ state }: CoordinatorIo, { source, reuse }: JobSpec)
 async function* store(
   content: StepContent,
   chunks: AsyncIterable<ChunkData>,
+  source: readonly FileRef[],
   signal: AbortSignal
-): AsyncGenerator<BlobRef> {
-  let window: Promise<BlobRef>[] = []
+): AsyncGenerator<ChunkRef> {
+  const indexes = new Map(source.length > 1 ? source.map(({ path }, index) => [path, index]) : [])
+  let window: Promise<ChunkRef>[] = []
   for await (const chunk of chunks) {
+    const file = indexes.get(chunk.file ?? '')
+    const put = async (data: AsyncIterable<Uint8Array> | Uint8Array): Promise<ChunkRef> => {
+      const stored = await content.put(data, { signal })
+      return file === undefined ? stored : { ...stored, file }
+    }
     const start = await head(chunk, LIMITS.inlineBytes)
     if ('whole' in start) {
-      const stored = content.put(start.whole, { signal })
+      const stored = put(start.whole)
       // awaited later; an unhandled rejection until then would kill the process
       stored.catch(() => undefined)
       window.push(stored)
-    } else window.push(Promise.resolve(await content.put(start.rest, { signal })))
+    } else window.push(Promise.resolve(await put(start.rest)))
     if (window.length >= EVENT_CHUNKS) {
       yield* await Promise.all(window)
       window = []

@@ -62,7 +62,7 @@ copy apart by CHUNK_NUMBER and CHUNK_SEED. Without input the chunks are empty.`,
     for (const file of source) {
       for (let copy = 0; copy < copies; copy++) {
         signal.throwIfAborted()
-        yield file.open()
+        yield { file: file.path, [Symbol.asyncIterator]: () => file.open()[Symbol.asyncIterator]() }
       }
     }
   }
@@ -87,6 +87,7 @@ smaller. An empty file gives no chunk.`,
         const part = { start, end: Math.min(start + size, file.size) }
         const data = file.open(part)
         yield {
+          file: file.path,
           [Symbol.asyncIterator]: () => data[Symbol.asyncIterator](),
           place: () => ({ file: file.path, parts: [part] })
         }

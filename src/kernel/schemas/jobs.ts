@@ -191,6 +191,8 @@ const spec = object({
     allowWasm: boolean,
     allowPartial: boolean,
     direct: optional(boolean),
+    nameByInput: optional(boolean),
+    overwriteInput: optional(boolean),
     budget: optional(text),
     maxPrice: optional(text),
     estimate: optional(number),
@@ -295,7 +297,8 @@ const chunk = object({
   index: number,
   input: object({
     ...blob.properties,
-    origin: optional(object({ file: number, parts: list(object({ start: number, end: number })), crc32: number }))
+    origin: optional(object({ file: number, parts: list(object({ start: number, end: number })), crc32: number })),
+    file: optional(number)
   }),
   app: optional(number),
   state: oneOf('PENDING', 'ACTIVE', 'VERIFIED', 'DECIDED', 'FAILED'),
