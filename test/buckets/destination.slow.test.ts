@@ -177,6 +177,22 @@ describe.runIf(canRun('minio'))("a job's destination", () => {
     expect(await rig.cli('job', 'tasks', id)).toMatch(/^0 .* 2026\/oslo\.wav/m)
   })
 
+  it('names results in a local directory too, which is no part of the input either', async () => {
+    const [oslo, bergen] = [randomBytes(3), randomBytes(3)]
+    await put('here', { '2026/oslo.wav': oslo, 'bergen.wav': bergen })
+    const places = ['--input', rig.path('here'), '--out', rig.path('here/out'), '--name-by-input']
+    for (const _ of ['first', 'second']) {
+      const ran = await rig.cli('job', 'run', '--app', rig.path('inverter'), ...places, '--output', 'json')
+      const { id, chunks } = JSON.parse(ran) as JobView
+      expect(chunks.total).toBe(2)
+      expect(await rig.api.call('GET', `/v1/computing/jobs/${id}/chunks/1`)).toMatchObject({ inputPath: 'bergen.wav' })
+      await rig.cli('job', 'get', id, '--out', rig.path('got'))
+      await rig.cli('receipt', 'verify', rig.path('got/receipt.json'), '--outputs', rig.path('got/outputs'))
+    }
+    expect(await rig.files('here/out')).toEqual({ 'oslo.bin': inverted(oslo), 'bergen.bin': inverted(bergen) })
+    expect(await rig.files('here/out/2026')).toEqual({ 'oslo.bin': inverted(oslo) })
+  })
+
   it('refuses names that would collide before anything runs', async () => {
     await put('twins', { 'oslo.wav': randomBytes(3), 'oslo.mp3': randomBytes(3) })
     const job = await run('twins', 'twins-out', '--name-by-input')

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto'
 import { blobInputs } from '../../data/blocks/task-inputs.ts'
 import { chunkFiles, noChunks } from '../../data/blocks/task-files.ts'
-import { builtinEngines } from '../../data/engines/engines.ts'
+import { builtinEngines, partitionerFor } from '../../data/engines/engines.ts'
 import { isolatedPartitioner } from '../../data/engines/process/engine-process.ts'
 import { type Warn, Warnings } from '../../data/engines/warnings.ts'
 import type { Block, ByteRange, ChunkData, ProgramEngine } from '../../model/block.ts'
@@ -142,7 +142,7 @@ export async function countChunks(
     // a plan does not fetch a remote input
     ...(spec.reuse === undefined || spec.dataSource !== undefined ? {} : { hashes: chunks.map(({ sha256 }) => sha256) })
   })
-  const engine = builtinEngines.partitioner(spec.partitioner.builtin, spec.source)
+  const engine = await partitionerFor(spec.partitioner.builtin, blobSource(io.blobs, spec.source))
   if (engine !== undefined && 'program' in engine) {
     const jobId = newJobId(io.random)
     const content = io.locks.openStep(jobId, io.blobs)
@@ -253,7 +253,7 @@ async function* storedChunks(
     yield* await partitionInSandbox(io, job, spec.partitioner.block, content, options)
     return
   }
-  const engine = builtinEngines.partitioner(spec.partitioner.builtin, spec.source)
+  const engine = await partitionerFor(spec.partitioner.builtin, blobSource(io.blobs, spec.source))
   if (engine !== undefined && 'program' in engine) {
     yield* await partitionInSandbox(io, job, engine, content, options)
     return
@@ -268,10 +268,29 @@ async function* storedChunks(
     if (isBuiltin(spec.assembler, builtin)) await io.store.batch([CUTS.put(job.record.id, notes)])
   }
   try {
-    yield* store(content, builtinChunks(io, job.record, builtin, { ...options, note }, step.count), spec.source, signal)
+    const cut = () => builtinChunks(io, job.record, builtin, { ...options, note }, step.count)
+    yield* store(content, countedFirst(cut, spec), spec.source, signal)
   } finally {
     step.end()
   }
+}
+
+/** Allows for a compressed input, and for a first chunk that is larger than most. */
+const COUNT_MARGIN = 10
+
+/** Storing a million chunks takes minutes. If the first suggests too many, counts them before any is stored. */
+async function* countedFirst(cut: () => AsyncIterable<ChunkData>, spec: JobSpec): AsyncGenerator<ChunkData> {
+  const tinyBytes = Math.min(LIMITS.inlineBytes, (COUNT_MARGIN * totalSize(spec.source)) / LIMITS.chunksPerJob)
+  let [count, isCounting] = [0, isBuiltin(spec.partitioner, 'replicate')]
+  for await (const chunk of cut()) {
+    checkCount(++count)
+    if (isCounting) continue
+    const start = count === 1 ? await head(chunk, tinyBytes) : undefined
+    if (start === undefined) yield chunk
+    else if ('rest' in start) yield Object.assign(start.rest, { file: chunk.file })
+    else isCounting = true
+  }
+  if (isCounting) yield* cut()
 }
 
 /** Disk usage of a chunk record and its copies. Other chunks account for it when their content is stored. */
