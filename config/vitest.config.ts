@@ -2,12 +2,14 @@ import { availableParallelism } from 'node:os'
 import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config'
 import { passedFiles, progressReporter } from '../test/tiers/tiers.ts'
 import { failureReporter } from '../test/support/failure-reporter.ts'
-import { FULL, SLOW } from '../test/support/full.ts'
+import { timeReporter } from '../test/tiers/times.ts'
+import { FULL } from '../test/support/full.ts'
 
 const { NIGHTSHIFT_TEST_PROGRESS: progress, NIGHTSHIFT_TEST_STAGE: stage } = process.env
 const isResumable = progress !== undefined && stage !== undefined
 const recorders = isResumable ? [progressReporter(stage, progress)] : []
 const passed = isResumable ? passedFiles(stage, progress) : []
+const SLOW = FULL || process.env['NIGHTSHIFT_TEST_SLOW'] === '1'
 const longerTiers = [...(FULL ? [] : ['test/**/*.full.test.ts']), ...(SLOW ? [] : ['test/**/*.slow.test.ts'])]
 
 /** Directories whose tests need no node, sandbox or system package: the quick tier. */
@@ -45,7 +47,7 @@ function project(
 
 export default defineConfig({
   test: {
-    reporters: ['default', ...(SLOW ? [failureReporter] : []), ...recorders],
+    reporters: ['default', timeReporter(stage), ...(SLOW ? [failureReporter] : []), ...recorders],
     passWithNoTests: passed.length > 0,
     // passing tests are listed only above this
     slowTestThreshold: 30_000,

@@ -13,8 +13,6 @@ export function newLiveState(): LiveState {
   return {
     openBatches: new Map(),
     batches: new Map(),
-    auditedWorkers: new Set(),
-    prefetched: new WeakSet(),
     tallies: new BoundedMap(MAX_TRACKED_WORKERS),
     staleChecks: new Set(),
     resultChecksDue: new Map(),

@@ -8,8 +8,7 @@ export class Median {
   readonly #sources: (string | undefined)[]
   /** window size */
   readonly #size: number
-  /** by share */
-  readonly #quantiles = new Map<number, number>()
+  #cached: number | undefined
 
   /** @param values updated in place */
   constructor(size = 31, values: number[] = []) {
@@ -23,7 +22,7 @@ export class Median {
     if (this.#values.length >= this.#size) this.#drop(this.#sources.indexOf(this.#largestSource(source)))
     this.#values.push(value)
     this.#sources.push(source)
-    this.#quantiles.clear()
+    this.#cached = undefined
   }
 
   /** The source with the most values, counting one more for `next`. */
@@ -50,7 +49,8 @@ export class Median {
   }
 
   get value(): number {
-    return this.quantile(0.5)
+    this.#cached ??= this.quantile(0.5)
+    return this.#cached
   }
 
   get mean(): number {
@@ -62,12 +62,6 @@ export class Median {
    * filling unused slots.
    */
   quantile(share: number): number {
-    const value = this.#quantiles.get(share) ?? this.#computeQuantile(share)
-    this.#quantiles.set(share, value)
-    return value
-  }
-
-  #computeQuantile(share: number): number {
     const counts = countsOf(this.#sources)
     if (counts.size < 3)
       return (

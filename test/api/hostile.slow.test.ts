@@ -10,7 +10,6 @@ import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { readEndpoint } from '../../src/api/endpoint.ts'
 import { DiskReserve, noSpace } from '../../src/fs/disk-reserve.ts'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
-import { SLOW } from '../support/full.ts'
 
 const MANIFEST = { name: 'tool', version: '0.1', platform: 'python-wasm', entrypoint: 'main.py' }
 
@@ -75,7 +74,7 @@ describe('a malicious API client', () => {
     expect((await ask(path, member, JSON.stringify(body))).status).toBe(413)
   })
 
-  it.runIf(SLOW)('cannot exhaust memory by not reading lists of large jobs', async () => {
+  it('cannot exhaust memory by not reading lists of large jobs', async () => {
     const ids: string[] = []
     for (let i = 0; i < 30; i++) {
       const made = await ask(

@@ -6,7 +6,7 @@ import type { JoinCode } from '../../src/network/join-code.ts'
 import { readJoinToken, writeJoinToken } from '../../src/network/join-token.ts'
 import { joinWithBackoff } from '../../src/node/ephemeral/membership.ts'
 import { createLogger } from '../../src/util/logger.ts'
-import { FULL } from '../support/full.ts'
+import { SOAK } from '../support/full.ts'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
 
 const TOKENS = '/v1/computing/join-tokens'
@@ -41,7 +41,7 @@ it('round-trips addresses of each kind, and rejects a damaged token', () => {
 })
 
 it('admits more simultaneous joins than one address may have connections', async () => {
-  const [token, workers] = [await newToken(), FULL ? 200 : 20]
+  const [token, workers] = [await newToken(), SOAK ? 200 : 20]
   const joinsAsOwn = async (): Promise<unknown> =>
     (await network.api.call('GET', `/v1/computing/machines/${await join(token)}`)).machine.own as unknown
   expect(await Promise.all(Array.from({ length: workers }, joinsAsOwn))).toEqual(Array(workers).fill(true))

@@ -17,7 +17,6 @@ import { createLogger } from '../../src/util/logger.ts'
 import { selfSignedCertificate } from '../support/certificate.ts'
 import { collectGarbage, heapBytes, isKept } from '../support/memory.ts'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
-import { SLOW } from '../support/full.ts'
 
 it('rejects a field given in two spellings', () => {
   const schema = Type.Object({ dataSource: Type.String() })
@@ -210,21 +209,6 @@ describe('the API listener', () => {
     await close()
   })
 
-  it.runIf(SLOW)('caps connections and times out incomplete headers (slowloris)', async () => {
-    const open = new Set<Socket>()
-    for (let n = 0; n < 600; n++) {
-      const socket = connect(Number(url.port), '127.0.0.1', () => socket.write('GET /v1'))
-      open.add(socket)
-      socket
-        .resume()
-        .on('error', () => undefined)
-        .once('close', () => open.delete(socket))
-    }
-    await vi.waitFor(() => expect(open.size).toBeLessThanOrEqual(512), 10_000)
-    await vi.waitFor(() => expect(open.size).toBe(0), 28_000)
-    expect((await fetch(`${url.origin}/v1/computing/info`)).status).toBe(200)
-  })
-
   it('serves authenticated clients during a slowloris attack', async () => {
     const { token = '' } = (await readEndpoint(join(network.dir, 'coordinator'))) ?? {}
     const known = connect(Number(url.port), '127.0.0.1')
@@ -246,13 +230,6 @@ describe('the API listener', () => {
     expect((await fetch(`${url.origin}/v1/dev/templates`, { headers: { authorization: token } })).ok).toBe(true)
     expect(known.readyState).toBe('open')
     for (const socket of [known, ...open]) socket.destroy()
-  })
-
-  it.skipIf(process.env['NIGHTSHIFT_TEST_FULL'] !== '1')('times out a stalled request body', async () => {
-    const socket = connect(Number(url.port), '127.0.0.1').resume()
-    const head = ['POST /v1/auth/access_token HTTP/1.1', 'Host: localhost', 'Content-Type: application/json']
-    socket.write(`${head.join('\r\n')}\r\nContent-Length: 100\r\n\r\n{"apiKey":`)
-    await once(socket, 'close')
   })
 
   it('responds to a malformed path in the standard error format', async () => {

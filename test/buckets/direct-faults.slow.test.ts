@@ -3,7 +3,6 @@ import { once } from 'node:events'
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFailed } from 'vitest'
 import type { JobView } from '../../src/model/job.ts'
 import { MIB } from '../../src/model/units.ts'
-import { FULL } from '../support/full.ts'
 import { BucketRig, canRun, type Hashes, objectName, runsOf } from './rig.ts'
 import { isProbe, type SeenRequest } from './s3-proxy.ts'
 
@@ -180,21 +179,18 @@ describe.runIf(canRun('minio'))('faults of a direct job', () => {
   })
 
   const POINTS = ['input-fetched', 'chunk-ingested', 'source-hashed', 'results-stored', 'assembled', 'delivered']
-  it.runIf(FULL).each(POINTS.flatMap(what => [`${what}:decided`, `${what}:written`]))(
-    'survives a crash at %s',
-    async point => {
-      await rig.coordinator.stop()
-      await rig.startCoordinator({ NIGHTSHIFT_CRASH: point })
-      const gone = once(rig.coordinator.process, 'exit')
-      const out = point.replace(':', '-')
-      const id = await rig.submit('in', out, 'proxy', '--direct')
-      await gone
-      await rig.startCoordinator()
-      const job = await expectRight(id, out)
-      // a lease is stored before it is sent, so a crash can leave some that no worker has seen
-      const { tasks } = await rig.api.call('GET', `/v1/computing/jobs/${id}/tasks`)
-      const unsent = (tasks as { reason?: { code: string } }[]).filter(({ reason }) => reason?.code === 'LEASE_LOST')
-      expect(runsOf(job) - unsent.length).toBe(COUNT)
-    }
-  )
+  it.each(POINTS.flatMap(what => [`${what}:decided`, `${what}:written`]))('survives a crash at %s', async point => {
+    await rig.coordinator.stop()
+    await rig.startCoordinator({ NIGHTSHIFT_CRASH: point })
+    const gone = once(rig.coordinator.process, 'exit')
+    const out = point.replace(':', '-')
+    const id = await rig.submit('in', out, 'proxy', '--direct')
+    await gone
+    await rig.startCoordinator()
+    const job = await expectRight(id, out)
+    // a lease is stored before it is sent, so a crash can leave some that no worker has seen
+    const { tasks } = await rig.api.call('GET', `/v1/computing/jobs/${id}/tasks`)
+    const unsent = (tasks as { reason?: { code: string } }[]).filter(({ reason }) => reason?.code === 'LEASE_LOST')
+    expect(runsOf(job) - unsent.length).toBe(COUNT)
+  })
 })

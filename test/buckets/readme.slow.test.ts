@@ -6,7 +6,6 @@ import { promisify } from 'node:util'
 import { PutObjectCommand, S3Client } from '@aws-sdk/client-s3'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { type DataServer, freePort, SERVERS, startDataServer, NOT_INSTALLED_HINT } from '../support/data-servers.ts'
-import { SLOW } from '../support/full.ts'
 import { Api, type StartedNode, startNode } from '../support/nodes.ts'
 
 const run = promisify(execFile)
@@ -86,7 +85,7 @@ describe.skipIf(SERVERS.s3 === undefined)(
       expect(await readdir(here('result'))).not.toEqual([])
     })
 
-    it.runIf(SLOW)('runs a job with curl, from a bucket to a bucket', async () => {
+    it('runs a job with curl, from a bucket to a bucket', async () => {
       const script = await codeBelow('With curl, from a bucket to a bucket', 'docs/sources.md')
       expect(await shell(script)).toMatch(/JOB_STATE_COMPLETE\n$/)
       expect(await readdir(join(dir, 's3/my-bucket/out'))).not.toEqual([])

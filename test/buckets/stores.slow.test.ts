@@ -15,10 +15,9 @@ import { openRemoteStore, readRemoteFile } from '../../src/data/sources/remote-s
 import type { RemoteStore } from '../../src/data/sources/store-types.ts'
 import { bytesOf, streamOf, textOf } from '../support/bytes.ts'
 import { type DataServer, SERVERS, startDataServer, NOT_INSTALLED_HINT } from '../support/data-servers.ts'
-import { SLOW } from '../support/full.ts'
 
 const signal = new AbortController().signal
-const KINDS = SLOW ? (['s3', 'gcs', 'azure'] as const) : (['s3'] as const)
+const KINDS = ['s3', 'gcs', 'azure'] as const
 const SMALL = ['logs/2026-01.txt', 'logs/2026-02.txt', 'logs/2025 (old).txt', 'logs/deep/über uns.txt']
 
 for (const kind of KINDS)

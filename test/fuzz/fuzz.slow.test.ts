@@ -1,9 +1,9 @@
 import { describe, expect, it } from 'vitest'
-import { FULL } from '../support/full.ts'
+import { SOAK } from '../support/full.ts'
 import { fuzz } from './run.ts'
 import { targets } from './targets.ts'
 
-const FRAMES = FULL ? 3000 : 700
+const FRAMES = SOAK ? 3000 : 700
 const SEED = 20_261
 
 describe('fuzzing', () => {

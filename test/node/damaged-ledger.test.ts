@@ -10,7 +10,7 @@ import type { Write } from '../../src/model/services.ts'
 import { loadIdentity } from '../../src/network/identity.ts'
 import { openNodeStore } from '../../src/node/data-dir.ts'
 import { createLogger } from '../../src/util/logger.ts'
-import { FULL } from '../support/full.ts'
+import { SOAK } from '../support/full.ts'
 
 const log = createLogger('silent')
 
@@ -77,7 +77,7 @@ describe('a coordinator with an inconsistent ledger', () => {
     }
   }
 
-  it.each(FULL ? FAULTS : FAULTS.slice(0, 1))(
+  it.each(SOAK ? FAULTS : FAULTS.slice(0, 1))(
     'refuses to start if %s is wrong, and says that repair would not help',
     async (_, what, change) => {
       await (await start()).close()

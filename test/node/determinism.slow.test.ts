@@ -99,21 +99,17 @@ describe('nondeterministic apps', () => {
     expect(job).toMatchObject({ state: 'COMPLETED', chunks: { done: 1 } })
   })
 
-  it.runIf(FULL)(
-    'blames the app for a crashing comparator and logs the error',
-    async () => {
-      const job = await run(
-        { determinism: 'fuzzy', comparator: 'like.py' },
-        { 'like.py': 'raise SystemError("no tolerance set")' },
-        { replicas: 2, retries: 0 },
-        ['10']
-      )
-      expect(job.state).toBe('FAILED')
-      expect(job.error.message).toContain('RESULT_CHECKER_FAILED')
-      expect(await network.api.call('GET', `/v1/computing/jobs/${job.id as string}/logs`)).toContain('no tolerance set')
-    },
-    100_000
-  )
+  it('blames the app for a crashing comparator and logs the error', async () => {
+    const job = await run(
+      { determinism: 'fuzzy', comparator: 'like.py' },
+      { 'like.py': 'raise SystemError("no tolerance set")' },
+      { replicas: 2, retries: 0 },
+      ['10']
+    )
+    expect(job.state).toBe('FAILED')
+    expect(job.error.message).toContain('RESULT_CHECKER_FAILED')
+    expect(await network.api.call('GET', `/v1/computing/jobs/${job.id as string}/logs`)).toContain('no tolerance set')
+  }, 100_000)
 
   it('rejects --replicas for a self-checked app', async () => {
     const { api } = network

@@ -11,7 +11,6 @@ import { RunnerProcess } from '../../src/runtime/sandbox/runner-process.ts'
 import type { Executor, RunGate } from '../../src/model/task.ts'
 import { createWasmExecutor } from '../../src/runtime/wasm/wasm-executor.ts'
 import { cacheDir, MIB, pythonTask, run as runTask, wasmTask } from './support/tasks.ts'
-import { SLOW } from '../support/full.ts'
 
 class Gate implements RunGate {
   isOpen = true
@@ -353,7 +352,7 @@ describe('an idle executor', () => {
     120_000
   )
 
-  it.runIf(SLOW)('releases its interpreters and restarts them at low priority after the next task', async () => {
+  it('releases its interpreters and restarts them at low priority after the next task', async () => {
     const executor = await createPythonWasmExecutor({ cacheDir, slots: 1, ready: 2, niceness: () => 7 })
     try {
       await executor.selfTest(new AbortController().signal)

@@ -5,7 +5,6 @@ import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'v
 import { createPythonWasmExecutor } from '../../src/runtime/python/python-executor.ts'
 import { RunnerProcess } from '../../src/runtime/sandbox/runner-process.ts'
 import type { Executor } from '../../src/model/task.ts'
-import { FULL, SLOW } from '../support/full.ts'
 import { cacheDir, inMemory, MIB, pythonTask, run, scratch } from './support/tasks.ts'
 
 describe('the contract of a Python task', () => {
@@ -183,7 +182,7 @@ print(open(os.environ['RESULTS_INDEX']).read(), os.environ['APP_PARAMS'], os.env
     expect(files.get('out')?.subarray(0, 5).toString()).toBe('start')
   })
 
-  it.runIf(SLOW)('gives the same bytes twice, whether or not it started from a snapshot', async () => {
+  it('gives the same bytes twice, whether or not it started from a snapshot', async () => {
     const source =
       "import os, random, json\nr = {'hash': hash('nightshift'), 'set': " +
       "list({'a', 'b', 'c', 'd'}), 'random': random.random(), 'env': dict(os.environ), 'dir': " +
@@ -204,7 +203,7 @@ print(open(os.environ['RESULTS_INDEX']).read(), os.environ['APP_PARAMS'], os.env
     }
   })
 
-  it.runIf(FULL)('replaces a damaged snapshot and leaves no parts', async () => {
+  it('replaces a damaged snapshot and leaves no parts', async () => {
     const dir = scratch()
     try {
       const first = await createPythonWasmExecutor({ cacheDir: dir, slots: 1 })

@@ -1,17 +1,19 @@
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { folder } from '../support/folder.ts'
-import { ciFiles, filesOf, isCoveredByCi, remainingFiles, STAGES } from './tiers.ts'
+import { allFiles, ciFiles, filesOf, remainingFiles, STAGES, tierOf } from './tiers.ts'
 
 it('lists for CI only files that exist', () => {
   expect(ciFiles()).not.toEqual([])
   expect(STAGES.flatMap(filesOf)).toEqual(expect.arrayContaining(ciFiles()))
 })
 
-it('repeats a file of CI in the full tier only if it does more there', () => {
-  expect(isCoveredByCi('test/e2e/crash.slow.test.ts')).toBe(true)
-  expect(isCoveredByCi('test/e2e/map/power-cut.slow.test.ts')).toBe(false)
-  expect(isCoveredByCi('test/e2e/crash.full.test.ts')).toBe(false)
+it('has no test that waits for a tier in which its file does not run', () => {
+  const dependsOnTier = (file: string) =>
+    /import .*\bFULL\b|env\W+NIGHTSHIFT_TEST_(SLOW|FULL)/.test(readFileSync(file, 'utf8'))
+  const beforeFullTier = [...allFiles().filter(file => tierOf(file) === 'quick'), ...ciFiles()]
+  expect(beforeFullTier.filter(file => !file.startsWith('test/tiers/') && dependsOnTier(file))).toEqual([])
 })
 
 it('continues each stage with the files that have not passed in it', async () => {

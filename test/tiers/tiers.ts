@@ -6,13 +6,21 @@ export const STAGES = ['nodes', 'none', 'docker', 'podman'] as const
 export type Stage = (typeof STAGES)[number]
 
 const ENGINE_FILES: Readonly<Record<Exclude<Stage, 'nodes'>, RegExp>> = {
-  none: /\/(hardening|interpreters|mounts|gpus|warm|hostile|crashes)[^/]*$/,
+  none: /\/(warm|hostile|crashes)[^/]*$/,
   docker: /./,
   podman: /\/(hardening|interpreters|mounts|crashes|first-thread|gpus|contract)[^/]*$/
 }
-const HAS_LONGER_TESTS = /\b(SLOW|FULL)\b|NIGHTSHIFT_TEST_FULL/
-/** `barriers` also checks the dark theme in the full tier. */
-const DEPENDS_ON_TIER = /\b(FULL|NIGHTSHIFT_TEST_FULL|TEST_SEED|NIGHTSHIFT_SEED|barriers)\b/
+
+export function tierOf(file: string): 'quick' | 'slow' | 'full' {
+  return (/\.(slow|full)\.test\.ts$/.exec(file)?.[1] as 'slow' | 'full' | undefined) ?? 'quick'
+}
+
+export function allFiles(): string[] {
+  return readdirSync('test', { recursive: true, encoding: 'utf8' })
+    .filter(name => name.endsWith('.test.ts'))
+    .map(name => `test/${name}`)
+    .sort()
+}
 
 function linesOf(file: string): string[] {
   return readFileSync(file, 'utf8').match(/^[^#\n].*/gm) ?? []
@@ -22,22 +30,13 @@ export function ciFiles(): string[] {
   return linesOf('test/tiers/ci.txt')
 }
 
-/** Every file of a stage that has a test which the quick tier leaves out. */
+/** Every file of a stage that the quick tier leaves out. That tier runs containers only without an engine. */
 export function filesOf(stage: Stage): string[] {
-  const all = readdirSync('test', { recursive: true, encoding: 'utf8' })
-    .filter(name => name.endsWith('.test.ts'))
-    .map(name => `test/${name}`)
-    .sort()
+  const files = allFiles().filter(file => stage === 'docker' || stage === 'podman' || tierOf(file) !== 'quick')
   const isOfContainers = (file: string): boolean => file.startsWith('test/containers/')
-  if (stage !== 'nodes') return all.filter(file => isOfContainers(file) && ENGINE_FILES[stage].test(file))
-  const isLonger = (file: string): boolean =>
-    /\.(slow|full)\.test\.ts$/.test(file) || HAS_LONGER_TESTS.test(readFileSync(file, 'utf8'))
-  return all.filter(file => !isOfContainers(file) && isLonger(file))
-}
-
-/** True if the full tier would only repeat what CI runs of this file. */
-export function isCoveredByCi(file: string): boolean {
-  return ciFiles().includes(file) && !DEPENDS_ON_TIER.test(readFileSync(file, 'utf8'))
+  return files.filter(file =>
+    stage === 'nodes' ? !isOfContainers(file) : isOfContainers(file) && ENGINE_FILES[stage].test(file)
+  )
 }
 
 /** The files that `progressReporter` has recorded. */

@@ -1,19 +1,11 @@
 import { Limiter } from '../../util/limits/limiter.ts'
 import { createSemaphore } from '../../util/limits/semaphore.ts'
 import type { ChunkResult } from '../../model/block.ts'
+import { isPassthrough } from '../../model/direct.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
-import {
-  type AssemblyChange,
-  isBuiltin,
-  type Submission,
-  type JobSettings,
-  type JobSpec,
-  type JobSummary,
-  type JobView
-} from '../../model/job.ts'
+import type { AssemblyChange, Submission, JobSettings, JobSpec, JobSummary, JobView } from '../../model/job.ts'
 import { predecessorGone, type Readiness } from '../../model/pipeline.ts'
-import { checkResultNames, inputPathOf } from '../../model/result-names.ts'
 import type { BlobRef } from '../../model/services.ts'
 import { jobEnded, jobFinal, type JobState } from '../../model/states.ts'
 import { chunkTaskId } from '../../model/task.ts'
@@ -22,8 +14,8 @@ import { openAttempts } from '../attempt.ts'
 import type { CoordinatorIo } from '../io/coordinator-io.ts'
 import { jobDiskUsage } from '../io/content/job-content.ts'
 import type { LogLine } from '../io/job-logs.ts'
-import { planEgress, surveyPlaces } from '../io/buckets/egress.ts'
-import { countChunks, countListed } from '../io/partition.ts'
+import { listForPlan, planEgress } from '../io/buckets/egress.ts'
+import { countChunks, countObjects } from '../io/partition.ts'
 import {
   requireUnusedId,
   resolveAssembly,
@@ -82,7 +74,7 @@ export class JobAccess {
   }
 
   async submit(request: Submission, submitter?: Submitter): Promise<JobView> {
-    const record = await this.#resolve(request, submitter)
+    const record = await resolveJobRequest(this.#io, request, submitter)
     submitter?.requireRight?.()
     const { reserve } = this.#io
     const bytes = JSON.stringify(record.spec).length
@@ -90,12 +82,6 @@ export class JobAccess {
       await this.#submitLocks.run(record.id, async () => await this.#begin(record))
     })
     return this.get(record.id)
-  }
-
-  async #resolve(request: Submission, submitter?: Submitter): Promise<JobRecord> {
-    const record = await resolveJobRequest(this.#io, request, submitter)
-    checkResultNames(record.spec, record.spec.source)
-    return record
   }
 
   async #begin(record: JobRecord): Promise<void> {
@@ -115,7 +101,7 @@ export class JobAccess {
     chunks: number | undefined,
     signal: AbortSignal
   ): Promise<JobPlan> {
-    const record = await this.#resolve(request, submitter)
+    const record = await resolveJobRequest(this.#io, request, submitter)
     const { inputFrom } = record.spec
     if (inputFrom !== undefined) {
       if (this.record(inputFrom)?.state !== 'COMPLETED')
@@ -126,11 +112,11 @@ export class JobAccess {
     }
     const { clock, state } = this.#io
     const startedAt = clock.now()
-    const { input, ...found } = await surveyPlaces(this.#io, record, signal)
+    const listed = await listForPlan(this.#io, record, signal)
     const { hashes, ...counted }: Awaited<ReturnType<typeof countChunks>> =
-      input === undefined || isBuiltin(record.spec.partitioner, 'params')
-        ? await countChunks(this.#io, record, chunks, signal)
-        : countListed(record.spec, input.files, chunks)
+      listed !== undefined && isPassthrough(record.spec.partitioner)
+        ? countObjects(listed.files)
+        : await countChunks(this.#io, record, chunks, signal)
     const job = newJob(record)
     const reuse = await planReuse(this.#io, job, hashes, signal)
     const all = { ...counted, tookMs: clock.now() - startedAt }
@@ -140,10 +126,8 @@ export class JobAccess {
       ...plan,
       chunks: all,
       ...(reuse && { reuse }),
-      ...(input?.isInBucket === true && { egress: await planEgress(this.#io, record, input, plan.executions) }),
-      ...(count === 0 ? { placed: true } : missing && { missing }),
-      ...found,
-      ...(found.refusal && { placed: false })
+      ...(listed && { egress: await planEgress(this.#io, record, listed, plan.executions) }),
+      ...(count === 0 ? { placed: true } : missing && { missing })
     }
   }
 
@@ -348,13 +332,11 @@ export class JobAccess {
   ): Promise<{ readonly tasks: readonly AttemptView[]; readonly total: number }> {
     const tasks: AttemptView[] = []
     let total = 0
-    const job = this.#find(id)
-    for await (const chunk of this.#chunks(job)) {
+    for await (const chunk of this.#chunks(this.#find(id))) {
       signal.throwIfAborted()
       for (const view of attemptViews(chunk)) {
         if (state !== undefined && view.state.toLowerCase() !== state.toLowerCase()) continue
-        if (total >= offset && tasks.length < limit)
-          tasks.push({ ...view, inputPath: inputPathOf(job.record.spec, chunk) })
+        if (total >= offset && tasks.length < limit) tasks.push(view)
         total++
       }
     }

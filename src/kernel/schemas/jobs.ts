@@ -191,8 +191,6 @@ const spec = object({
     allowWasm: boolean,
     allowPartial: boolean,
     direct: optional(boolean),
-    nameByInput: optional(boolean),
-    overwriteInput: optional(boolean),
     budget: optional(text),
     maxPrice: optional(text),
     estimate: optional(number),
@@ -297,8 +295,7 @@ const chunk = object({
   index: number,
   input: object({
     ...blob.properties,
-    origin: optional(object({ file: number, parts: list(object({ start: number, end: number })), crc32: number })),
-    file: optional(number)
+    origin: optional(object({ file: number, parts: list(object({ start: number, end: number })), crc32: number }))
   }),
   app: optional(number),
   state: oneOf('PENDING', 'ACTIVE', 'VERIFIED', 'DECIDED', 'FAILED'),
@@ -371,14 +368,7 @@ export const JOB_SCHEMAS = {
   'own-work': object({ worker: text, units }),
   batch: object({
     worker: text,
-    draw: object({
-      results: list(tuple([number, number, text])),
-      drawn: list(number),
-      passes: number,
-      rounding: optional(oneOf('up', 'random'))
-    }),
-    isExempt: flag,
-    hasPassed: flag,
+    draw: object({ results: list(tuple([number, number, text])), drawn: list(number), passes: number }),
     told: flag
   })
 }

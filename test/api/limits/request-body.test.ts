@@ -1,12 +1,9 @@
 import { type AddressInfo, connect, type Socket } from 'node:net'
 import { setTimeout as delay } from 'node:timers/promises'
-import { setFlagsFromString } from 'node:v8'
-import { runInNewContext } from 'node:vm'
 import type { FastifyInstance } from 'fastify'
-import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
+import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { createServer } from '../../../src/api/server.ts'
 import { createLogger } from '../../../src/util/logger.ts'
-import { SLOW } from '../../support/full.ts'
 
 describe('a request body', () => {
   let server: FastifyInstance
@@ -29,26 +26,6 @@ describe('a request body', () => {
   }
   const inBytes = (text: string): string => text.replaceAll(/./gs, '1\r\n$&\r\n')
   const CHUNKED = 'Transfer-Encoding: chunked\r\n\r\n'
-
-  it.runIf(SLOW)('has little memory overhead when sent in one-byte chunks', async () => {
-    setFlagsFromString('--expose-gc')
-    const collect = runInNewContext('gc') as () => void
-    // Warm-up request.
-    send(CHUNKED)
-    await delay(100)
-    collect()
-    const before = process.memoryUsage().heapUsed
-    const text = inBytes(' '.repeat(50_000))
-    const read: Socket[] = []
-    server.server.on('connection', (socket: Socket) => read.push(socket))
-    for (let n = 0; n < 10; n++) send(CHUNKED + text)
-    await vi.waitFor(() => {
-      expect(read.filter(({ bytesRead }) => bytesRead > text.length)).toHaveLength(10)
-    })
-    collect()
-    // Retaining the chunks individually would take 80 MB.
-    expect((process.memoryUsage().heapUsed - before) / 2 ** 20).toBeLessThan(20)
-  })
 
   it('is reassembled in order from chunks of any size', async () => {
     const value = Array.from({ length: 5000 }, (_, i) => i)

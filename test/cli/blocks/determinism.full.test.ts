@@ -189,7 +189,7 @@ describe('determinism check', () => {
     await testExample(TERMINAL, await block(`${OUT}.write('x')`))
   })
 
-  it.runIf(FULL)("uses the example's parameters", async () => {
+  it("uses the example's parameters", async () => {
     const made = await block(
       "import json\nassert json.loads(os.environ['APP_PARAMS']) == {'n': " +
         "3}\nassert open(os.environ['TASK_DIR'] + '/data.bin').read() == 'abc'",

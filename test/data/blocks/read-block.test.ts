@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
-import { mkdir, symlink, writeFile } from 'node:fs/promises'
+import { symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { readBlock } from '../../../src/data/blocks/block-directory.ts'
@@ -8,7 +8,6 @@ import { readBlockWithPackages } from '../../../src/data/blocks/python-packages.
 import type { Manifest } from '../../../src/model/block.ts'
 import { textOf } from '../../support/bytes.ts'
 import { folder } from '../../support/folder.ts'
-import { SLOW } from '../../support/full.ts'
 
 const PLAIN = {
   name: 'demo',
@@ -316,18 +315,6 @@ describe('the files of a block', () => {
     await expect(readBlock(dir)).rejects.toMatchObject({
       code: 'NS_E_BLOCK_INVALID',
       message: expect.stringContaining('pipe')
-    })
-  })
-
-  it.runIf(SLOW)('are limited in number', async () => {
-    const dir = await folder({ 'manifest.json': PLAIN, 'app/main.py': 'x' })
-    await mkdir(join(dir, 'app/many'))
-    await Promise.all(
-      Array.from({ length: 10_000 }, async (_, n) => await writeFile(join(dir, 'app/many', String(n)), ''))
-    )
-    await expect(readBlock(dir)).rejects.toMatchObject({
-      code: 'NS_E_TOO_LARGE',
-      message: expect.stringContaining('10000')
     })
   })
 })

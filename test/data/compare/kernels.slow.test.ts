@@ -8,7 +8,7 @@ import type { CompareRules } from '../../../src/model/comparison.ts'
 import { withProposedRules } from '../../../src/model/proposed-rules.ts'
 import { machineVariants } from '../../../src/sdk/local/machine-variants.ts'
 import { folder } from '../../support/folder.ts'
-import { FULL } from '../../support/full.ts'
+import { SOAK } from '../../support/full.ts'
 
 /** Release 0.5 rejects these too: residuals are all noise, and "1234." is an integer. */
 const REJECTED = /^residuals\.|^sums\..*\.4g\./
@@ -22,7 +22,7 @@ it('accepts the rounding of other CPU kernels, and rejects one changed value', a
     dirs.push(await folder())
     // this NumPy has OpenBLAS, which chooses its kernels at run time
     const PYTHONPATH = resolve('node_modules/.cache/nightshift/image-tools')
-    execFileSync('/usr/bin/python3', ['-S', join(import.meta.dirname, 'kernels.py'), dirs.at(-1)!, FULL ? '6' : '1'], {
+    execFileSync('/usr/bin/python3', ['-S', join(import.meta.dirname, 'kernels.py'), dirs.at(-1)!, SOAK ? '6' : '1'], {
       env: { ...env, PYTHONPATH, OPENBLAS_NUM_THREADS: '1' }
     })
   }

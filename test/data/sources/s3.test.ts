@@ -3,8 +3,6 @@ import { once } from 'node:events'
 import { Socket } from 'node:net'
 import { buffer } from 'node:stream/consumers'
 import { setTimeout as delay } from 'node:timers/promises'
-import { setFlagsFromString } from 'node:v8'
-import { runInNewContext } from 'node:vm'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { type Bucket, bucketStore } from '../../../src/data/sources/bucket.ts'
 import { resolveRemoteLocation } from '../../../src/data/sources/locations.ts'
@@ -13,7 +11,6 @@ import { openRemoteStore } from '../../../src/data/sources/remote-stores.ts'
 import { expectManyListeners } from '#timers'
 import { deadline } from '../../../src/util/deadline.ts'
 import { streamOf } from '../../support/bytes.ts'
-import { SLOW } from '../../support/full.ts'
 import { heapBytes } from '../../support/memory.ts'
 import { startService } from './service.ts'
 
@@ -57,25 +54,6 @@ it.each([
     refusalOf: _ => undefined
   } as Bucket)
   await expect(store.list(new AbortController().signal)).rejects.toMatchObject({ code: 'NS_E_TOO_LARGE' })
-})
-
-it.runIf(SLOW)('does not retain a listing page through a file name', async () => {
-  let pages = 0
-  const { connections, endpoint } = await startService((_, response) => {
-    const next = ++pages < 40 ? '<NextContinuationToken>more</NextContinuationToken>' : ''
-    const file = `<Contents><Key><![CDATA[the file of page ${pages}]]></Key></Contents>`
-    response.end(`<ListBucketResult>${file}${`<!--${LONG}-->`.repeat(50)}${next}</ListBucketResult>`)
-  })
-  const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
-  setFlagsFromString('--expose-gc')
-  const used = (): number => {
-    runInNewContext('gc()')
-    return process.memoryUsage().heapUsed
-  }
-  const before = used()
-  const files = await store.list(new AbortController().signal)
-  expect(used() - before).toBeLessThan(50 * 2 ** 20)
-  expect(files).toHaveLength(40)
 })
 
 it('handles a write aborted before it starts without an uncaught exception', async () => {

@@ -4,8 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { Sandbox } from '../../data/engines/sandboxed.ts'
-import { CommandFolder } from '../../support/command.ts'
-import { FULL } from '../../support/full.ts'
+import { SOAK } from '../../support/full.ts'
 
 /** 20 s of a tone that pauses for a second every five. */
 const TALK = [
@@ -53,7 +52,7 @@ describe('audio and video engines', () => {
   }
 
   it.each([
-    ...(FULL ? [['audio-time', { every: 6, overlap: 1 }, 4] as const] : []),
+    ...(SOAK ? [['audio-time', { every: 6, overlap: 1 }, 4] as const] : []),
     ['audio-silence', { every: 4 }, 4] as const
   ])('audio round-trips through %s %j', async (engine, params, count) => {
     const cut = await sandbox.partition(engine, { 'a.wav': talk, 'b.wav': talk }, params)
@@ -68,7 +67,7 @@ describe('audio and video engines', () => {
     expect(await content(output['b.wav']!, 'a')).toBe(await content(talk, 'a'))
   })
 
-  it.each([...(FULL ? [['video-time', { frames: 50 }] as const] : []), ['video-scene', {}] as const])(
+  it.each([...(SOAK ? [['video-time', { frames: 50 }] as const] : []), ['video-scene', {}] as const])(
     'video frames and timestamps round-trip through %s %j',
     async (engine, params) => {
       const cut = await sandbox.partition(engine, { 'film.mp4': film }, params)
@@ -110,34 +109,5 @@ describe('audio and video engines', () => {
       message: expect.stringContaining('notes.txt'),
       remedy: expect.any(String)
     })
-  })
-
-  it.runIf(FULL)('audio round-trips through a whole job', async () => {
-    const work = await CommandFolder.make()
-    try {
-      await work.run(['app', 'new', 'copy'])
-      const script =
-        'import os, shutil\n' +
-        "shutil.copy(os.environ['TASK_DIR'] + '/data.bin', os.environ['TASK_RESULTS_DIR'] + '/out.wav')\n"
-      await writeFile(join(work.dir, 'copy/app/main.py'), script)
-      const job = [
-        'job',
-        'run',
-        '--app',
-        'copy',
-        '--input',
-        join(dir, 'talk.wav'),
-        '--out',
-        'result',
-        '--local-cluster',
-        '1'
-      ]
-      const engines = ['--partitioner', 'audio-silence', '--param', 'partitioner.every=4', '--assembler', 'audio']
-      const ran = await work.run([...job, ...engines])
-      expect(ran.code, ran.stderr).toBe(0)
-      expect(await content(await readFile(join(work.dir, 'result/talk.wav')), 'a')).toBe(await content(talk, 'a'))
-    } finally {
-      await work.remove()
-    }
   })
 })

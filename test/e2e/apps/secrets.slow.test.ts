@@ -11,7 +11,6 @@ import { openBlobStore } from '../../../src/storage/blob-store.ts'
 import { deadline } from '../../../src/util/deadline.ts'
 import { createLogger } from '../../../src/util/logger.ts'
 import { argumentsWith } from '../../support/arguments.ts'
-import { FULL } from '../../support/full.ts'
 import { Api, ended, type StartedNode, startNode } from '../../support/nodes.ts'
 import { pushPython } from '../../support/push.ts'
 
@@ -111,7 +110,7 @@ describe.runIf(process.platform === 'linux')('an app that is given secrets', () 
     expect(await leaks()).toEqual([])
   })
 
-  it.runIf(FULL)('receives secrets again after both nodes are killed', async () => {
+  it('receives secrets again after both nodes are killed', async () => {
     const id = await submit(await pushPython(api, 'app', PYTHON.replace('sleep(1)', 'sleep(2)'), SECRETS))
     await api.waitFor(id, ({ chunks }) => chunks.active > 0, 60_000)
     const [, port = '0'] = /\/tcp\/(\d+)/.exec(coordinator.addresses[0] ?? '') ?? []

@@ -3,7 +3,7 @@ import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Readable } from 'node:stream'
 import { describe, expect, it, onTestFinished } from 'vitest'
-import { FULL } from '../../support/full.ts'
+import { SOAK } from '../../support/full.ts'
 import { compileWat, NOOP } from '../../support/wasm.ts'
 import { lend, prependToRunner, stop } from './browser.ts'
 import { type BrowserName, canBrowse, WebLab } from './lab.ts'
@@ -28,7 +28,7 @@ function compromisedRunner(target: string): string {
     })`
 }
 
-for (const name of ['chromium', ...(FULL ? ['firefox-esr'] : [])] as BrowserName[])
+for (const name of ['chromium', ...(SOAK ? ['firefox-esr'] : [])] as BrowserName[])
   describe.runIf(await canBrowse(name))(`a task in ${name}`, () => {
     it('reaches neither the network nor the storage, even with all of JavaScript', async () => {
       const lab = await WebLab.start()

@@ -4,7 +4,6 @@ import { connect } from 'node:net'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { CommandFolder, type Ended, until } from '../../support/command.ts'
-import { FULL, SLOW } from '../../support/full.ts'
 
 interface StartedNode {
   readonly pid: number
@@ -55,7 +54,7 @@ describe('the CLI', () => {
   })
 
   // Outside the full tier, the README test covers this.
-  it.runIf(FULL)('scaffolds an app that runs standalone and on a temporary cluster', async () => {
+  it('scaffolds an app that runs standalone and on a temporary cluster', async () => {
     const tested = await nightshift(['app', 'test', 'hello', '--input', 'numbers.txt'])
     expect(tested, tested.stderr).toMatchObject({ code: 0 })
 
@@ -133,7 +132,7 @@ describe('the CLI', () => {
     expect((await nightshift(['app', 'validate', 'broken'])).code).toBe(2)
   })
 
-  it.runIf(SLOW)('starts, uses, restarts and removes a cluster', async () => {
+  it('starts, uses, restarts and removes a cluster', async () => {
     const up = await nightshift(['cluster', 'up', '--workers', '1', '--output', 'json'])
     expect(up, up.stderr).toMatchObject({ code: 0 })
     expect((await nightshift(['cluster', 'up'])).stderr).toContain('runs already')
@@ -175,7 +174,7 @@ describe('the CLI', () => {
     await expect(access(join(dir, 'cluster'))).rejects.toThrow()
   })
 
-  it.runIf(FULL)('cleans up a temporary cluster whose owner is killed', async () => {
+  it('cleans up a temporary cluster whose owner is killed', async () => {
     await nightshift(['app', 'new', 'sleeper'])
     await writeFile(join(dir, 'sleeper', 'app', 'main.py'), 'import time\ntime.sleep(60)\n')
     const late = await nightshift([

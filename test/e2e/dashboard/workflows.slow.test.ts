@@ -8,7 +8,6 @@ import { serveWorker } from '../../../src/api/worker.ts'
 import type { WorkerNode } from '../../../src/node/worker-handle.ts'
 import { createLogger } from '../../../src/util/logger.ts'
 import { askNode, barriers, enter, hasBrowser, openBrowser, openPage, signIn, tabTo } from '../../support/browser.ts'
-import { FULL, SLOW } from '../../support/full.ts'
 import { type LocalNetwork, localNetwork } from '../../support/network.ts'
 import { pushPython } from '../../support/push.ts'
 import { folder } from '../../support/folder.ts'
@@ -126,7 +125,7 @@ describe.skipIf(!hasBrowser)('the dashboard', () => {
     }
   )
 
-  it.runIf(FULL)('runs the sample job and shows its image', async () => {
+  it('runs the sample job and shows its image', async () => {
     const page = await open(coordinator)
     await page.getByText('1 machine ready').waitFor()
     await enter(page, 'Jobs')
@@ -176,7 +175,7 @@ describe.skipIf(!hasBrowser)('the dashboard', () => {
     expect(job.run.executions).toBe(job.run.chunks.total + 1)
   })
 
-  it.runIf(SLOW)('runs a command for each file of a directory', async () => {
+  it('runs a command for each file of a directory', async () => {
     vi.stubEnv('NIGHTSHIFT_DATA', await folder())
     const cwd = await folder({ 'a.txt': 'a' })
     const page = await open(coordinator)
@@ -189,7 +188,7 @@ describe.skipIf(!hasBrowser)('the dashboard', () => {
     expect(treeOf(cwd)).toEqual({ 'a.txt': 'a', 'a.up': 'A' })
   })
 
-  it.runIf(SLOW)('hides the session secret from scripts in an SVG opened in a new tab', async () => {
+  it('hides the session secret from scripts in an SVG opened in a new tab', async () => {
     const page = await open(coordinator)
     const script = 'try { window.found = localStorage["nightshift-proof"] } catch {}'
     const svg = `<svg xmlns="http://www.w3.org/2000/svg" width="9" height="9"><script>${script}</script></svg>`
@@ -238,7 +237,7 @@ describe.skipIf(!hasBrowser)('the dashboard', () => {
     expect(await read()).toMatchObject({ gpu: 'never', apps: { deny: ['miner*'] } })
   })
 
-  it.runIf(SLOW)('dismisses and reinstates a worker, and redeems a coupon', async () => {
+  it('dismisses and reinstates a worker, and redeems a coupon', async () => {
     const page = await open(coordinator)
     await page.goto(new URL(`/machines/${worker.peerId}`, page.url()).href)
     await page.getByRole('button', { name: 'More' }).click()
@@ -256,7 +255,7 @@ describe.skipIf(!hasBrowser)('the dashboard', () => {
     await page.getByText('1,100 BYC').waitFor()
   })
 
-  it.runIf(FULL)('has no accessibility violations in light or dark mode', async () => {
+  it('has no accessibility violations in light or dark mode', async () => {
     const page = await open(coordinator)
     const { data } = await askNode<{ data: readonly { id: string }[] }>(coordinator, 'GET', '/v1/computing/jobs')
     const found: string[] = []
@@ -279,7 +278,7 @@ describe.skipIf(!hasBrowser)('the dashboard', () => {
     expect(found).toEqual([])
   })
 
-  it.runIf(SLOW)('adds a member who signs in by API key, and reports a missing machine', async () => {
+  it('adds a member who signs in by API key, and reports a missing machine', async () => {
     const page = await open(coordinator)
     await enter(page, 'Users')
     await enter(page, 'Add a user')

@@ -7,7 +7,6 @@ import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { cacheDirectory } from '../../../src/util/paths.ts'
 import { Api, startNode } from '../../support/nodes.ts'
-import { FULL, SLOW } from '../../support/full.ts'
 
 const MAIN = fileURLToPath(new URL('../../../dist/cli/main.js', import.meta.url))
 const NO_SANDBOX_WARNING = 'this app can do everything you can'
@@ -55,7 +54,7 @@ describe('a machine without bubblewrap and without a container engine', () => {
     expect(ran, ran.stderr).toMatchObject({ code: 0, stderr: expect.stringContaining(NO_SANDBOX_WARNING) as string })
   })
 
-  it.runIf(SLOW)('does not open the inspector on SIGUSR1', async () => {
+  it('does not open the inspector on SIGUSR1', async () => {
     const node = await startNode('coordinator', join(dir, 'asked'), ['--no-containers'])
     const api = await Api.of(node.dataDir)
     try {
@@ -68,7 +67,7 @@ describe('a machine without bubblewrap and without a container engine', () => {
     }
   })
 
-  it.runIf(SLOW)('ignores SIGTSTP, so that apps do not run unsupervised', async () => {
+  it('ignores SIGTSTP, so that apps do not run unsupervised', async () => {
     const node = await startNode('coordinator', join(dir, 'suspended'), ['--no-containers'])
     try {
       await (await Api.of(node.dataDir)).call('GET', '/v1/computing/status')
@@ -80,7 +79,7 @@ describe('a machine without bubblewrap and without a container engine', () => {
     }
   })
 
-  it.runIf(FULL)('runs own jobs on a local cluster with one warning', async () => {
+  it('runs own jobs on a local cluster with one warning', async () => {
     const ran = await nightshift('job', 'run', '--app', 'hello', '--input', 'numbers.txt', '--local-cluster', '1')
     expect(ran, ran.stderr).toMatchObject({ code: 0 })
     expect(ran.stderr.split(NO_SANDBOX_WARNING)).toHaveLength(2)

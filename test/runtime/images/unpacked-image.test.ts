@@ -18,7 +18,6 @@ import { pack } from 'tar-stream'
 import { afterEach, beforeEach, describe, expect, onTestFinished, test } from 'vitest'
 import { ImageTree } from '../../../src/runtime/images/image-tree.ts'
 import { type LayerEntry, unpackLayer } from '../../../src/runtime/images/unpack-layer.ts'
-import { SLOW } from '../../support/full.ts'
 
 type Entry = readonly [name: string, content?: string | { to: string; type?: 'symlink' | 'link' | 'character-device' }]
 
@@ -92,13 +91,6 @@ describe('an image that is unpacked into a folder', () => {
     const deep = 'd/'.repeat(120)
     const names = Array.from({ length: 4300 }, (_, n): Entry => [`${n}/${deep}`])
     await expect(build(names)).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
-  })
-
-  test.runIf(SLOW)('limits the entry count across layers', async () => {
-    const names = new Array<LayerEntry>(1_000_001).fill({ kind: 'folder', path: 'x', mode: 0o755 })
-    const tree = new ImageTree()
-    await tree.apply({ entries: names, bytes: 0 }, dir)
-    await expect(tree.apply({ entries: names, bytes: 0 }, dir)).rejects.toThrow(/more than 2000000 files/)
   })
 
   test('limits total path length across layers', async () => {

@@ -4,7 +4,6 @@ import { available, userAccount } from '../../../src/ledger/accounts.ts'
 import { formatByc, parseByc, UNITS_PER_BYC } from '../../../src/model/bytechip.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
-import { FULL } from '../../support/full.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 /** Opening balance of a simulated network, in units. */
@@ -37,16 +36,6 @@ describe('a user account', () => {
     net.run(600_000)
     for (const id of ids) expect(stateOf(net, id)).toMatchObject({ state: 'COMPLETED' })
     expect(OPENING - availableBalance(net)).toBe(net.earned('w1'))
-  })
-
-  it.runIf(FULL)('covers verification without reserving the full task timeout', () => {
-    const net = new SimulatedNetwork(1)
-    for (let i = 0; i < 4; i++) net.addWorker(`w${i}`, { taskMs: 100 })
-    // 1% of this budget is enough, but it would not cover ten minutes per task.
-    net.submit(simulatedJob(ID, { replicas: undefined, taskTimeout: 600 }, 12_000_000_000n), 400)
-    net.run(120_000)
-    expect(stateOf(net)).toMatchObject({ state: 'COMPLETED', verified: 400 })
-    expect(stateOf(net)?.spent).toBeLessThan(120_000_000n)
   })
 
   it('rejects submissions and stalls jobs when empty, until a top-up', () => {

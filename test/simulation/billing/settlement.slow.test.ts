@@ -121,7 +121,7 @@ describe('payment', () => {
     expect(honest.filter(name => recordOf(network.worker(name), 'coordinator').unpaidLoss > 0n)).toEqual([])
   })
 
-  it.runIf(FULL)('is not inflated by a worker idling on unreplicated chunks', () => {
+  it('is not inflated by a worker idling on unreplicated chunks', () => {
     const network = new SimulatedNetwork(8)
     for (let i = 0; i < 5; i++) network.addWorker(`w${i}`, { taskMs: 500 })
     network.addWorker('sleeper', { taskMs: 50_000, slots: 100 })

@@ -1,9 +1,9 @@
 import { expect, it } from 'vitest'
-import { FULL } from '../../support/full.ts'
+import { SOAK } from '../../support/full.ts'
 import { runCommandSeed } from './run-seed.ts'
 
 it('keeps the invariants of command jobs under faults', () => {
-  for (let seed = 1; seed <= (FULL ? 500 : 40); seed++)
+  for (let seed = 1; seed <= (SOAK ? 500 : 40); seed++)
     expect(runCommandSeed(seed).violation, `npm run sim -- --commands --seed ${seed} --trace`).toBeUndefined()
 })
 

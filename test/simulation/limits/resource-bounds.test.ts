@@ -1,23 +1,20 @@
 import { describe, expect, it, vi } from 'vitest'
 import { handleCoordinatorEvent } from '../../../src/coordinator/coordinator.ts'
 import { exclude } from '../../../src/coordinator/scheduling/attempts.ts'
-import { newJob } from '../../../src/coordinator/jobs.ts'
 import { mayCheck } from '../../../src/coordinator/verification/collusion/verifiers.ts'
 import { type Chunk, type Job, newChunk } from '../../../src/coordinator/job-state.ts'
 import { Turn } from '../../../src/coordinator/turn.ts'
-import { MINT, peerAccount, userAccount } from '../../../src/ledger/accounts.ts'
+import { MINT, peerAccount } from '../../../src/ledger/accounts.ts'
 import type { Transfer } from '../../../src/ledger/journal-entry.ts'
 import { MAX_COVERS } from '../../../src/ledger/payment-receipt.ts'
-import type { BlobRef } from '../../../src/model/services.ts'
 import {
   hostName,
   newWorkerReputation,
   withHostPenalty,
   withStrike
 } from '../../../src/verification/worker-reputation.ts'
-import { inputsOf, simulatedJob } from '../jobs.ts'
+import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
-import { FULL } from '../../support/full.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const GIB = 1024 ** 3
@@ -146,37 +143,6 @@ describe('Sybil identities', () => {
     // One invalid signature, tried in the current format and that of the first release.
     expect(verify.mock.calls.length).toBe(2)
   })
-})
-
-it.runIf(FULL)('thousands of unschedulable jobs neither slow turns nor starve other users', () => {
-  const network = new SimulatedNetwork(1, { unchecked: true })
-  for (let i = 0; i < 50; i++) network.addWorker(`w${i}`, { taskMs: 100, slots: 1 })
-  network.quiet(1000)
-  const { jobs, openJobs, ledger } = network.coordinator
-  const transfer = { kind: 'direct', debit: MINT, credit: userAccount('zoe'), amount: 10n ** 12n, ref: {} } as const
-  ledger.apply({ key: 'zoe', at: 0, incarnation: 1, transfers: [transfer] })
-  const [input] = inputsOf(1, 10)
-  for (let i = 0; i < 2000; i++) {
-    const record = simulatedJob(`j-${i}`, {}, 1000n, { device_requirements: { min_cpu: 4000 } })
-    const job = newJob({ ...record, user: 'eve', state: 'RUNNING', chunkCount: 1 })
-    job.chunks.push(newChunk(0, input as BlobRef, 1))
-    jobs.set(record.id, job)
-    openJobs.add(job)
-  }
-  const watched = jobs.get('j-1000')
-  const record = watched?.record
-  let lookups = 0
-  Object.defineProperty(watched, 'record', {
-    get: () => {
-      lookups++
-      return record
-    }
-  })
-  network.submit({ ...simulatedJob('j-zoe', { replicas: 1 }), user: 'zoe' }, 10)
-  network.quiet(5000)
-  expect(jobs.get('j-zoe')?.record.state).toBe('COMPLETED')
-  // About 3,400; 45,000 if every turn scanned all workers for each job.
-  expect(lookups).toBeLessThan(12_000)
 })
 
 it('stops leasing to a worker that acknowledges no receipts once another full receipt is pending', () => {

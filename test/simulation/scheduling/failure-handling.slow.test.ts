@@ -9,7 +9,6 @@ import { backoff } from '../../../src/util/backoff.ts'
 import { appClass, CIRCUIT_OPEN_MS, newWorkerReputation } from '../../../src/verification/worker-reputation.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
-import { FULL } from '../../support/full.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 
@@ -216,7 +215,7 @@ describe('denial of service by untrusted workers', () => {
     expect(network.coordinator.jobs.get(ID)?.record).toMatchObject({ state: 'COMPLETED', failed: 0 })
   })
 
-  it.runIf(FULL)('false app failures on every chunk do not serialize the job on the coordinator', () => {
+  it('false app failures on every chunk do not serialize the job on the coordinator', () => {
     const network = new SimulatedNetwork(78)
     for (let i = 0; i < 10; i++) network.addWorker(`w${i}`, { taskMs: 500 })
     for (const name of ['x1', 'x2']) network.addWorker(name, { taskMs: 10, failsWith: 'app', slots: 250 })

@@ -2,7 +2,6 @@ import { describe, expect, it } from 'vitest'
 import { MINT, userAccount } from '../../../src/ledger/accounts.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
-import { FULL } from '../../support/full.ts'
 
 const TASK_MS = 2000
 const WORKERS = 5
@@ -57,7 +56,7 @@ class SharedPool {
 }
 
 describe('fair sharing', () => {
-  it.runIf(FULL)('finishes a small job promptly with little delay to a large one', () => {
+  it('finishes a small job promptly with little delay to a large one', () => {
     const alone = (chunks: number): number => (chunks / WORKERS) * TASK_MS
     const [big, small] = new SharedPool([
       { at: 0, chunks: 300 },

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import { BATCH_MS } from '../../../src/verification/audit-draw.ts'
-import { FULL } from '../../support/full.ts'
+import { SOAK } from '../../support/full.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 
@@ -41,7 +41,7 @@ describe('job lifecycle', () => {
   })
 
   it('strikes and bans a malicious worker and pays it nothing', () => {
-    for (let seed = 1; seed <= (FULL ? 20 : 3); seed++) {
+    for (let seed = 1; seed <= (SOAK ? 20 : 3); seed++) {
       const network = new SimulatedNetwork(seed)
       for (const name of ['w1', 'w2', 'w3']) network.addWorker(name, { taskMs: 100 })
       network.addWorker('liar', { taskMs: 80, lies: true })

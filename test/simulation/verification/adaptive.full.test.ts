@@ -1,6 +1,5 @@
 import { describe, expect, it } from 'vitest'
 import type { Job } from '../../../src/coordinator/job-state.ts'
-import { FULL } from '../../support/full.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import type { WorkerBehaviour } from '../simulated-worker.ts'
@@ -52,7 +51,7 @@ describe('adaptive verification', () => {
     expect(network.earned('w0') > 0n).toBe(true)
   })
 
-  it.runIf(FULL).each([1, 2, 3, 4, 5])(
+  it.each([1, 2, 3, 4, 5])(
     'detects a proven worker that starts cheating and revokes its unaudited results (seed %i)',
     seed => {
       const { network, job } = run(seed, { ...honest(4), traitor: { taskMs: 100, lies: ({ ran }) => ran >= 60 } }, 400)
@@ -64,7 +63,7 @@ describe('adaptive verification', () => {
     }
   )
 
-  it.runIf(FULL)('bans an honest worker whose hardware miscomputes two checked results, and no other', () => {
+  it('bans an honest worker whose hardware miscomputes two checked results, and no other', () => {
     const cell = { attack: 'lying auditor', share: 0.3, workers: 10, chunksEach: 200, proven: false } as const
     expect(runCell(cell, 34_486)).toMatchObject({ state: 'COMPLETED', wrong: 0, honestBanned: 0, faultyBanned: 1 })
   })
@@ -125,13 +124,13 @@ describe('adaptive verification', () => {
     expect(network.earned('liar')).toBe(0n)
   })
 
-  it.runIf(FULL)('stalls before any run if the pool cannot reach the confidence level', () => {
+  it('stalls before any run if the pool cannot reach the confidence level', () => {
     const { job } = run(10, honest(3), 20, { platforms: [] })
     expect(job.record).toMatchObject({ state: 'STALLED', executions: 0, reason: { code: 'TOO_FEW_WORKERS' } })
     expect(run(10, honest(3), 20, { platforms: [], config: { confidence: 98 } }).job.record.state).toBe('COMPLETED')
   })
 
-  it.runIf(FULL)('uses more runs at higher confidence', () => {
+  it('uses more runs at higher confidence', () => {
     const sure = run(11, honest(4), 400, { config: { confidence: 99.9 } }).job.record
     const loose = run(11, honest(4), 400, { config: { confidence: 95 } }).job.record
     expect(sure.state).toBe('COMPLETED')

@@ -230,7 +230,7 @@ describe('Sybil keys', () => {
   })
 })
 
-it.runIf(FULL)('two colluders that cheat on shared chunks neither outvote honest workers nor get them struck', () => {
+it('two colluders that cheat on shared chunks neither outvote honest workers nor get them struck', () => {
   const honest = Object.fromEntries(Array.from({ length: 8 }, (_, i) => [`w${i}`, FAST]))
   const net = network(11, honest, [], [])
   const plots = new Map<number, boolean>()
@@ -246,7 +246,7 @@ it.runIf(FULL)('two colluders that cheat on shared chunks neither outvote honest
   expect(net.coordinator.incidents.filter(({ worker }) => worker.startsWith('w'))).toEqual([])
 })
 
-it.runIf(FULL)('three Sybil hosts that cheat on shared chunks win at most two and get no honest worker struck', () => {
+it('three Sybil hosts that cheat on shared chunks win at most two and get no honest worker struck', () => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   for (let i = 0; i < 10; i++) net.addWorker(`w${i}`, { ...FAST, network: `192.0.2.${i}` })
   const keys = Array.from({ length: 18 }, (_, i) => `x${i}`)
@@ -265,37 +265,33 @@ it.runIf(FULL)('three Sybil hosts that cheat on shared chunks win at most two an
   expect(net.coordinator.incidents.filter(({ worker }) => worker.startsWith('w'))).toEqual([])
 })
 
-it.runIf(FULL)(
-  'cheating only while honest hosts rebid gets no wrong result accepted',
-  () => {
-    const net = new SimulatedNetwork(2, { platforms: [], unchecked: true })
-    const deliver = net.onWorker.bind(net)
-    // a worker that never answers keeps the round open
-    net.onWorker = (name, event) => {
-      if (name !== 'silent' || event.kind !== 'message' || event.message.announce === undefined) deliver(name, event)
-    }
-    const areAlone = (): boolean => {
-      const awards = [...(net.coordinator.jobs.get(ID)?.live.awards.keys() ?? [])]
-      return awards.length > 0 && awards.every(name => name.startsWith('x'))
-    }
-    for (let i = 0; i < 9; i++) net.addWorker(`w${i}`, { taskMs: 1000, slots: 1, network: `192.0.2.${i}` })
-    net.quiet(500)
-    net.submit(simulatedJob(ID, { replicas: undefined }, 90_000_000_000n), 1500)
-    net.run(30_000)
-    for (let i = 0; i < 3; i++)
-      net.addWorker(`x${i}`, { taskMs: 10, slots: 50, lies: areAlone, coalition: 'x', network: `198.51.100.${i}` })
-    net.run(29_500)
-    net.addWorker('silent', { taskMs: 10, network: '198.51.100.0' })
-    let timesAlone = 0
-    for (let i = 0; i < 50; i++) {
-      net.run(300)
-      if (areAlone()) timesAlone++
-      expect(net.wrong(ID)).toEqual([])
-    }
-    expect(timesAlone).toBeGreaterThan(3)
-  },
-  300_000
-)
+it('cheating only while honest hosts rebid gets no wrong result accepted', () => {
+  const net = new SimulatedNetwork(2, { platforms: [], unchecked: true })
+  const deliver = net.onWorker.bind(net)
+  // a worker that never answers keeps the round open
+  net.onWorker = (name, event) => {
+    if (name !== 'silent' || event.kind !== 'message' || event.message.announce === undefined) deliver(name, event)
+  }
+  const areAlone = (): boolean => {
+    const awards = [...(net.coordinator.jobs.get(ID)?.live.awards.keys() ?? [])]
+    return awards.length > 0 && awards.every(name => name.startsWith('x'))
+  }
+  for (let i = 0; i < 9; i++) net.addWorker(`w${i}`, { taskMs: 1000, slots: 1, network: `192.0.2.${i}` })
+  net.quiet(500)
+  net.submit(simulatedJob(ID, { replicas: undefined }, 90_000_000_000n), 1500)
+  net.run(30_000)
+  for (let i = 0; i < 3; i++)
+    net.addWorker(`x${i}`, { taskMs: 10, slots: 50, lies: areAlone, coalition: 'x', network: `198.51.100.${i}` })
+  net.run(29_500)
+  net.addWorker('silent', { taskMs: 10, network: '198.51.100.0' })
+  let timesAlone = 0
+  for (let i = 0; i < 50; i++) {
+    net.run(300)
+    if (areAlone()) timesAlone++
+    expect(net.wrong(ID)).toEqual([])
+  }
+  expect(timesAlone).toBeGreaterThan(3)
+}, 300_000)
 
 it('colluders that stay idle while honest hosts run another job win at most one chunk', () => {
   const net = new SimulatedNetwork(1, { unchecked: true })
@@ -369,7 +365,7 @@ it.each([['a second', 1000, 40], ...(FULL ? [['a minute', 60_000, 40] as const] 
   }
 )
 
-it.runIf(FULL)('reports TOO_FEW_WORKERS when a small pool disagrees and may start no more chunks', () => {
+it('reports TOO_FEW_WORKERS when a small pool disagrees and may start no more chunks', () => {
   const net = network(11, { w1: FAST, w2: FAST, liar: { ...FAST, lies: true } }, [], [])
   expect(run(net, 40).record).toMatchObject({ state: 'STALLED', reason: { code: 'TOO_FEW_WORKERS' } })
 })

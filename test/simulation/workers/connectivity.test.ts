@@ -1,7 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
-import { SLOW } from '../../support/full.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const HOUR = 3_600_000
@@ -40,18 +39,5 @@ describe('an honest worker', () => {
     network.reconnect('laptop')
     network.run(20_000)
     expect(record.state).toBe('COMPLETED')
-  })
-
-  it.runIf(SLOW)('is not blocked on payment when results have thousands of files', () => {
-    const files = Array.from({ length: 3000 }, (_, i) => ({
-      path: `${'folder/'.repeat(70)}${i}.bin`,
-      size: 1,
-      sha256: i.toString(16).padStart(64, '0')
-    }))
-    const network = new SimulatedNetwork(2, { trusted: ['w'], platforms: [], unchecked: true })
-    network.addWorker('w', { taskMs: 2000, shows: () => files })
-    network.submit(simulatedJob(ID, { replicas: 1, estimate: 2 }), 24)
-    network.run(10 * 60_000)
-    expect(network.coordinator.jobs.get(ID)?.record.state).toBe('COMPLETED')
   })
 })

@@ -10,7 +10,6 @@ import { isFinished } from '../../../src/worker/attempts.ts'
 import { KEEP_RESULT_MS } from '../../../src/worker/worker.ts'
 import { namedSigner } from '../../support/signer.ts'
 import { announceOf, Bench, JOB } from '../bench.ts'
-import { SLOW } from '../../support/full.ts'
 
 const PAYER = namedSigner('c')
 const HEAD = { seq: 1, hash: '0'.repeat(64) }
@@ -351,22 +350,6 @@ describe('coordinator records', () => {
     bench.meet()
     expect(bench.state.records.size).toBe(1002)
     expect([...bench.state.records.keys()]).toEqual(expect.arrayContaining(['c', 'c1099', 'd']))
-  })
-
-  it.runIf(SLOW)('are bounded for coordinators with negligible work', () => {
-    const bench = new Bench()
-    for (let key = 0; key < 1100; key++) {
-      bench.peer = `c${key}`
-      bench.meet(0, '', '8.8.8.8')
-      bench.lease(0, 1n)
-      bench.finish(0)
-      const attempt = { jobId: JOB, chunk: 0, epoch: 1 }
-      bench.say({ verdict: { attempt, accepted: true, amount: 1n, inSum: true } })
-      bench.turn({ kind: 'peer-down', peer: bench.peer })
-    }
-    expect(bench.state.records.size).toBeLessThan(1010)
-    expect(bench.state.earnings.size).toBeLessThan(1010)
-    expect([...bench.stored.keys()].filter(key => key.includes('c0'))).toEqual([])
   })
 
   it('are bounded for keys that only equivocate', () => {

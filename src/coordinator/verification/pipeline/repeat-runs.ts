@@ -31,9 +31,8 @@ export function contradictsReference(
   { result: { value } }: RevealedAttempt
 ): boolean {
   if (countedValue(attempt) === value) return false
-  const verdict = verdictAbout(job, chunk, attempt, value)
-  if (comparesContent(job)) return verdict !== undefined && verdict !== 'yes'
-  return !hasOwnChecker(job) || verdict === 'no'
+  if (comparesContent(job)) return verdictAbout(job, chunk, attempt, value) !== undefined
+  return !hasOwnChecker(job) || verdictAbout(job, chunk, attempt, value) === 'no'
 }
 
 /** True when the chunk needs a repeat run that has not started yet. */

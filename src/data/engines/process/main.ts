@@ -84,7 +84,7 @@ async function* readRange(
 
 async function* partition(...call: PartitionCall): AsyncGenerator<ChunkItem> {
   for await (const chunk of chunksOf(...call)) {
-    yield { startOf: chunk.file }
+    yield 'chunk'
     for (const segment of chunk.segments?.() ?? [chunk]) {
       const range = ranges.get(segment)
       if (range === undefined) yield* segment

@@ -94,17 +94,14 @@ it.each(['vfr.mp4', ...(FULL ? ['trimmed.mp4'] : [])])('%s keeps its times when 
   expectSameTimes(played(out, name), played(dir, name))
 })
 
-it.runIf(FULL).each(['.mp4', '.mkv'])(
-  "stays in sync when the app writes %s with ffmpeg's defaults",
-  async extension => {
-    const dir = await film('a.mp4', [''])
-    const cut = await engines.cut('video-time', dir, { every: 1 }, ['a.mp4'])
-    const { out } = await engines.join('video', cut, convertTo(extension), { output: 'a.mp4' })
-    expectSameTimes(played(out, 'a.mp4'), played(dir, 'a.mp4'))
-  }
-)
+it.each(['.mp4', '.mkv'])("stays in sync when the app writes %s with ffmpeg's defaults", async extension => {
+  const dir = await film('a.mp4', [''])
+  const cut = await engines.cut('video-time', dir, { every: 1 }, ['a.mp4'])
+  const { out } = await engines.join('video', cut, convertTo(extension), { output: 'a.mp4' })
+  expectSameTimes(played(out, 'a.mp4'), played(dir, 'a.mp4'))
+})
 
-it.runIf(FULL)('refuses a transport stream whose timestamps jump back', async () => {
+it('refuses a transport stream whose timestamps jump back', async () => {
   const once = readFileSync(join(await film('camcorder.mts'), 'camcorder.mts'))
   const cutting = engines.cut('video-time', await folder({ 'a.mts': Buffer.concat([once, once]) }), {})
   await expect(cutting).rejects.toMatchObject({ remedy: expect.stringContaining('-c copy') })
@@ -133,7 +130,7 @@ it('cuts a scene at a time that milliseconds cannot express, without encoding', 
   expect(warnings).toEqual([])
 })
 
-it.runIf(FULL)('leaves out what an edit list trims from the end', async () => {
+it('leaves out what an edit list trims from the end', async () => {
   const dir = await film('a.mp4', ['-an -bf 0'])
   const bytes = readFileSync(join(dir, 'a.mp4'))
   bytes.writeUInt32BE(2400, bytes.lastIndexOf('elst') + 12)
@@ -142,14 +139,14 @@ it.runIf(FULL)('leaves out what an edit list trims from the end', async () => {
   expect(played(out, 'a.mp4').frames).toHaveLength(60)
 })
 
-it.runIf(FULL)('joins pieces that the app sped up without gaps, and warns of the sound', async () => {
+it('joins pieces that the app sped up without gaps, and warns of the sound', async () => {
   const cut = await engines.cut('video-time', await film('a.mp4', ['']), { every: 2 }, ['a.mp4'])
   const { out, warnings } = await engines.join('video', cut, convertTo('.mp4', '-an -vf setpts=PTS/2 -r 50'))
   expect(played(out, 'a.mp4').times.at(-1)).toBeCloseTo(1.98, 1)
   expect(warnings).toHaveLength(1)
 })
 
-it.runIf(FULL)('cuts a video whose packets have no timestamps', async () => {
+it('cuts a video whose packets have no timestamps', async () => {
   const cut = await engines.cut('video-time', await film('a.avi', ['-an']), { every: 1 }, ['a.avi'])
   expect(cut.chunks).toHaveLength(4)
   const { times } = played((await engines.join('video', cut, copyAs('.mp4'))).out, 'a.mp4')

@@ -20,7 +20,7 @@ import { archiveDirs, checkArchive, openJournalArchive, repairArchive } from '..
 import { repairFromMirror } from '../../src/storage/repair.ts'
 import { checkedValue, withChecksum } from '../../src/storage/stamps.ts'
 import { SeededRandom } from '../simulation/random.ts'
-import { SLOW, SOAK, TEST_SEED } from '../support/full.ts'
+import { SOAK, TEST_SEED } from '../support/full.ts'
 import { namedSigner } from '../support/signer.ts'
 import { damage } from './damage.ts'
 
@@ -194,7 +194,7 @@ describe("a coordinator's persisted ledger", () => {
     expect(tally.repaired + tally.archive).toBeGreaterThan(0)
   }, 900_000)
 
-  it.runIf(SLOW)('detects missing, changed or swapped records that have valid checksums', async () => {
+  it('detects missing, changed or swapped records that have valid checksums', async () => {
     const changes: [string, (level: Level<string, string>, keys: readonly string[]) => Promise<void>][] = [
       [
         'an entry is gone',

@@ -12,11 +12,11 @@ import { repairFromMirror } from '../../src/storage/repair.ts'
 import { SeededRandom } from '../simulation/random.ts'
 import { damageLargest, DATABASE_FILES } from '../support/data-folder.ts'
 import { folder } from '../support/folder.ts'
-import { FULL, SLOW, TEST_SEED } from '../support/full.ts'
+import { SOAK, TEST_SEED } from '../support/full.ts'
 
 const CRASH_SOURCE = fileURLToPath(new URL('support/mortal.ts', import.meta.url))
 /** Crash points tried per run. The full tier tries all. */
-const SAMPLE = FULL ? Infinity : 3
+const SAMPLE = SOAK ? Infinity : 3
 
 interface End {
   readonly killed: boolean
@@ -88,29 +88,25 @@ describe('a store whose process is killed at any step', () => {
     }
   }
 
-  it.runIf(SLOW)(
-    'repairs atomically and can repeat the repair',
-    async () => {
-      const good = join(dir, 'good')
-      const store = await openIt(good)
-      for (let i = 0; i < 100; i++) await store.batch([{ key: `k${i % 30}`, value: `value ${i}` }])
-      await store.close()
-      const expected = await content(good)
-      await damageLargest(state(good), DATABASE_FILES, 64)
-      await expect(openIt(good)).rejects.toMatchObject({ code: 'NS_E_DATA_CORRUPT' })
-      await atEachStep('repair', good, 12, async (base, { killed }, step) => {
-        const found = await content(base).catch((error: { code?: string }) => error.code)
-        if (found !== 'NS_E_DATA_CORRUPT' || !killed) expect(found, `after step ${step}`).toEqual(expected)
-        await repairFromMirror(state(base), mirror(base), () => undefined)
-        expect(await content(base), `repaired after step ${step}`).toEqual(expected)
-        expect(
-          (await readdir(base)).filter(name => /building|repaired/.test(name)),
-          'leftovers'
-        ).toEqual([])
-      })
-    },
-    600_000
-  )
+  it('repairs atomically and can repeat the repair', async () => {
+    const good = join(dir, 'good')
+    const store = await openIt(good)
+    for (let i = 0; i < 100; i++) await store.batch([{ key: `k${i % 30}`, value: `value ${i}` }])
+    await store.close()
+    const expected = await content(good)
+    await damageLargest(state(good), DATABASE_FILES, 64)
+    await expect(openIt(good)).rejects.toMatchObject({ code: 'NS_E_DATA_CORRUPT' })
+    await atEachStep('repair', good, 12, async (base, { killed }, step) => {
+      const found = await content(base).catch((error: { code?: string }) => error.code)
+      if (found !== 'NS_E_DATA_CORRUPT' || !killed) expect(found, `after step ${step}`).toEqual(expected)
+      await repairFromMirror(state(base), mirror(base), () => undefined)
+      expect(await content(base), `repaired after step ${step}`).toEqual(expected)
+      expect(
+        (await readdir(base)).filter(name => /building|repaired/.test(name)),
+        'leftovers'
+      ).toEqual([])
+    })
+  }, 600_000)
 
   it('keeps acknowledged writes in both database and mirror', async () => {
     const empty = join(dir, 'empty')

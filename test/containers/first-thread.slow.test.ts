@@ -6,7 +6,6 @@ import { LABEL, removeContainer } from '../../src/runtime/containers/engine.ts'
 import * as processes from '../../src/runtime/processes.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { folder } from '../support/folder.ts'
-import { SLOW } from '../support/full.ts'
 import { HAS_ENGINE, openRig, SOCKET, CONTAINER_SKIP_REASON } from './support/engine.ts'
 import { busyboxLayer, makeImage, tar } from './support/image.ts'
 import { runningContainer } from './support/running.ts'
@@ -87,7 +86,7 @@ describe.runIf(canRun)('a container whose PID 1 has a zombie main thread', () =>
     await vi.waitUntil(() => !isThere())
   })
 
-  it.runIf(SLOW && SOCKET?.includes('podman') === false)('is killed by a remote Docker engine', async ({ skip }) => {
+  it.runIf(SOCKET?.includes('podman') === false)('is killed by a remote Docker engine', async ({ skip }) => {
     const { end, isThere } = await start(skip)
     const spy = vi.spyOn(processes, 'signalProcess').mockReturnValue(false)
     onTestFinished(() => spy.mockRestore())

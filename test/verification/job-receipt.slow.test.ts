@@ -10,7 +10,7 @@ import { openLine, SEAL_END, sealHead, sealLine } from '../../src/verification/s
 import { simulatedJob } from '../simulation/jobs.ts'
 import { SimulatedNetwork } from '../simulation/network.ts'
 import { receiptOf } from '../simulation/receipt.ts'
-import { SLOW, SOAK } from '../support/full.ts'
+import { SOAK } from '../support/full.ts'
 import { namedSigner } from '../support/signer.ts'
 import fc from 'fast-check'
 
@@ -100,7 +100,7 @@ describe('a job receipt', () => {
     await changeBits(bytes, 0, bytes.length, 400)
   })
 
-  it.runIf(SLOW)('is invalid after a bit flip in its batches', async () => {
+  it('is invalid after a bit flip in its batches', async () => {
     await changeBits(Buffer.from(text), text.indexOf('{"batch":0'), text.indexOf('{"chunk":0'), 40)
   })
 

@@ -7,11 +7,7 @@ import { compareFiles } from '../../../src/data/compare/compare-files.ts'
 import type { CompareRules } from '../../../src/model/comparison.ts'
 import { withProposedRules } from '../../../src/model/proposed-rules.ts'
 import { folder } from '../../support/folder.ts'
-import { SLOW } from '../../support/full.ts'
 import { compare } from './compare.ts'
-
-/** Starting ffmpeg is slow. */
-const quickOf = (names: readonly string[]): string[] => names.filter(it => SLOW || /(?<!interlaced)\.png$/.test(it))
 
 describe('pictures', () => {
   let dir: string
@@ -23,7 +19,7 @@ describe('pictures', () => {
   const compared = async (name: string, rules: CompareRules = {}, tolerance?: number) =>
     await compareFiles([join(dir, 'a'), join(dir, 'b')], [name], { rules, tolerance })
 
-  it.each(quickOf(['empty-mask.png', 'other-class.tif', 'other-class.webp', 'shifted-labels.png', 'brighter.png']))(
+  it.each(['empty-mask.png', 'other-class.tif', 'other-class.webp', 'shifted-labels.png', 'brighter.png'])(
     'differ where a region moves one way: %s',
     async name => {
       const { largest } = await compared(name)
@@ -42,7 +38,7 @@ describe('pictures', () => {
     expect(await compared(name)).toMatchObject({ largest: [], accepted: { file: name } })
   })
 
-  it.each(quickOf(['dated.png', 'dated.jpg']))('are equal with another date, which is unverified: %s', async name => {
+  it.each(['dated.png', 'dated.jpg'])('are equal with another date, which is unverified: %s', async name => {
     expect(await compared(name)).toEqual({ largest: [], unverified: [`${name}: its dates and comments`] })
   })
 
@@ -51,7 +47,7 @@ describe('pictures', () => {
   })
 
   it('are decoded in every form of PNG', async () => {
-    const names = quickOf(readdirSync(join(dir, 'a')).filter(name => name.startsWith('pixel-')))
+    const names = readdirSync(join(dir, 'a')).filter(name => name.startsWith('pixel-'))
     expect(names.length).toBeGreaterThan(11)
     for (const name of names) {
       const actual = name.includes('16') ? '65535' : '255'
@@ -67,7 +63,7 @@ describe('pictures', () => {
   })
 })
 
-describe.runIf(SLOW)('a quiet passage after a loud one', () => {
+describe('a quiet passage after a loud one', () => {
   const RATE = 48_000
   const hash = (i: number): number => ((Math.sin(i * 12.9898) * 43_758.5453) % 1) / 2
 

@@ -9,7 +9,6 @@ import { Api, ended, type StartedNode, startNode } from '../support/nodes.ts'
 import { containersOf, openRig, type Rig, SOCKET, CONTAINER_SKIP_REASON } from './support/engine.ts'
 import { archiveOf, busyboxLayer, makeImage, tar, type TestImage } from './support/image.ts'
 import { PrivateEngine } from './support/private-engine.ts'
-import { SLOW } from '../support/full.ts'
 
 const MIB = 1024 * 1024
 
@@ -30,68 +29,65 @@ describe.skipIf(CONTAINER_SKIP_REASON !== undefined)('container lifecycle', () =
     await rm(dir, { recursive: true, force: true })
   })
 
-  it.runIf(SLOW)(
-    'nothing is left of a worker killed with kill -9, and its chunk runs again at its next start',
-    async () => {
-      const engine = await rig.engine()
-      const coordinator = await startNode('coordinator', join(dir, 'coordinator'), ['--engine', SOCKET ?? ''])
-      nodes.push(coordinator)
-      const api = await Api.of(coordinator.dataDir)
-      await api.call('PUT', '/v1/dev/images?name=box:1', await archiveOf(image, 'box:1'))
-      const flags = [
-        '--engine',
-        SOCKET ?? '',
-        '--peer',
-        coordinator.addresses[0] ?? '',
-        '--allow-process-isolation',
-        '--containers-of-others',
-        '--slots',
-        '1'
-      ]
-      const doomed = await startNode('worker', join(dir, 'worker'), flags)
-      nodes.push(doomed)
-      const ref = await api.upload(Buffer.from('[ -e /tmp/go ] || sleep 4; echo done > $TASK_RESULTS_DIR/done'))
-      const { hash } = (await api.call('POST', '/v1/dev/blocks', {
-        manifest: {
-          name: 'slow',
-          version: '1.0',
-          type: 'app',
-          description: '',
-          entrypoint: 'main.sh',
-          platform: 'docker',
-          platform_config: { container: 'box:1' },
-          device_requirements: {},
-          determinism: 'bitwise'
-        },
-        files: [{ path: 'main.sh', ...ref }],
-        register: false
-      })) as { hash: string }
-      const { id } = (await api.submit({
+  it('nothing is left of a worker killed with kill -9, and its chunk runs again at its next start', async () => {
+    const engine = await rig.engine()
+    const coordinator = await startNode('coordinator', join(dir, 'coordinator'), ['--engine', SOCKET ?? ''])
+    nodes.push(coordinator)
+    const api = await Api.of(coordinator.dataDir)
+    await api.call('PUT', '/v1/dev/images?name=box:1', await archiveOf(image, 'box:1'))
+    const flags = [
+      '--engine',
+      SOCKET ?? '',
+      '--peer',
+      coordinator.addresses[0] ?? '',
+      '--allow-process-isolation',
+      '--containers-of-others',
+      '--slots',
+      '1'
+    ]
+    const doomed = await startNode('worker', join(dir, 'worker'), flags)
+    nodes.push(doomed)
+    const ref = await api.upload(Buffer.from('[ -e /tmp/go ] || sleep 4; echo done > $TASK_RESULTS_DIR/done'))
+    const { hash } = (await api.call('POST', '/v1/dev/blocks', {
+      manifest: {
         name: 'slow',
-        app: `sha256:${hash}`,
-        params: {},
-        files: [],
-        config: { replicas: 1 }
-      })) as { id: string }
-      await vi.waitUntil(async () => (await running(engine, doomed.peerId)) > 0)
-      await doomed.stop('SIGKILL')
-      await vi.waitUntil(async () => (await running(engine, doomed.peerId)) === 0, { timeout: 20_000 })
-      // Simulate a container left by a host crash.
-      const Labels = { 'nightshift.node': doomed.peerId, 'nightshift.task': 't-left' }
-      const [known] = await engine.api.listImages()
-      await engine.api.createContainer({ Image: known?.Id ?? '', Cmd: ['sleep', '600'], Labels })
-      const again = await startNode('worker', join(dir, 'worker'), flags)
-      nodes.push(again)
-      expect(again.peerId).toBe(doomed.peerId)
-      expect(again.log()).toMatch(/Removed the container of t-left, left by a node that was killed/)
-      expect(await api.waitFor(id, ended, 180_000)).toMatchObject({ state: 'COMPLETED' })
-      await again.stop()
-      await coordinator.stop()
-      await vi.waitUntil(async () => (await running(engine, doomed.peerId)) === 0, { timeout: 10_000 })
-    }
-  )
+        version: '1.0',
+        type: 'app',
+        description: '',
+        entrypoint: 'main.sh',
+        platform: 'docker',
+        platform_config: { container: 'box:1' },
+        device_requirements: {},
+        determinism: 'bitwise'
+      },
+      files: [{ path: 'main.sh', ...ref }],
+      register: false
+    })) as { hash: string }
+    const { id } = (await api.submit({
+      name: 'slow',
+      app: `sha256:${hash}`,
+      params: {},
+      files: [],
+      config: { replicas: 1 }
+    })) as { id: string }
+    await vi.waitUntil(async () => (await running(engine, doomed.peerId)) > 0)
+    await doomed.stop('SIGKILL')
+    await vi.waitUntil(async () => (await running(engine, doomed.peerId)) === 0, { timeout: 20_000 })
+    // Simulate a container left by a host crash.
+    const Labels = { 'nightshift.node': doomed.peerId, 'nightshift.task': 't-left' }
+    const [known] = await engine.api.listImages()
+    await engine.api.createContainer({ Image: known?.Id ?? '', Cmd: ['sleep', '600'], Labels })
+    const again = await startNode('worker', join(dir, 'worker'), flags)
+    nodes.push(again)
+    expect(again.peerId).toBe(doomed.peerId)
+    expect(again.log()).toMatch(/Removed the container of t-left, left by a node that was killed/)
+    expect(await api.waitFor(id, ended, 180_000)).toMatchObject({ state: 'COMPLETED' })
+    await again.stop()
+    await coordinator.stop()
+    await vi.waitUntil(async () => (await running(engine, doomed.peerId)) === 0, { timeout: 10_000 })
+  })
 
-  it.runIf(SLOW).each([
+  it.each([
     ['no containers to an untrusted coordinator', false],
     ["containers to its owner's coordinator", true]
   ])('without --containers-of-others a worker offers %s, and names the option', async (_, isOwn) => {
@@ -206,7 +202,7 @@ describe.skipIf((CONTAINER_SKIP_REASON ?? PrivateEngine.whyNot()) !== undefined)
     await rm(dir, { recursive: true, force: true })
   })
 
-  it.runIf(SLOW)('fails running tasks and withdraws the platform until a self-test passes', async () => {
+  it('fails running tasks and withdraws the platform until a self-test passes', async () => {
     const coordinator = await startNode('coordinator', join(dir, 'coordinator'), ['--no-containers'])
     nodes.push(coordinator)
     const api = await Api.of(coordinator.dataDir)

@@ -37,7 +37,7 @@ function longJob(): Scenario {
 }
 
 describe('audit batches', () => {
-  it.runIf(FULL)(
+  it(
     'survive node crashes and appear in the receipt with the correct draw',
     async () => {
       let batches = 0

@@ -6,7 +6,6 @@ import { compareFiles } from '../../../src/data/compare/compare-files.ts'
 import type { CompareRules } from '../../../src/model/comparison.ts'
 import { withProposedRules } from '../../../src/model/proposed-rules.ts'
 import { folder } from '../../support/folder.ts'
-import { SLOW } from '../../support/full.ts'
 import { SEED } from '../engines/round-trip/oracles.ts'
 
 async function expectOnlyNoiseAccepted(kind: string, seed: number): Promise<void> {
@@ -41,5 +40,5 @@ describe('the built-in comparator accepts noise and rejects every single change'
     await expectOnlyNoiseAccepted('numbers', seed)
   })
   it('in Parquet', async () => await expectOnlyNoiseAccepted('parquet', SEED))
-  it.runIf(SLOW)('in images, audio and video', async () => await expectOnlyNoiseAccepted('media', SEED))
+  it('in images, audio and video', async () => await expectOnlyNoiseAccepted('media', SEED))
 })

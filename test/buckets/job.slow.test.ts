@@ -12,7 +12,6 @@ import { type DataServer, SERVERS, startDataServer, NOT_INSTALLED_HINT } from '.
 import { HASHER } from '../support/hasher.ts'
 import { Api, ended, type StartedNode } from '../support/nodes.ts'
 import { compileWat, pushWasm } from '../support/wasm.ts'
-import { FULL, SLOW } from '../support/full.ts'
 
 const FILES = ['ä b.txt', 'three.txt', 'two.txt']
 
@@ -81,7 +80,7 @@ describe.skipIf(SERVERS.s3 === undefined)(
         path.endsWith('.bin')
       )
 
-    it.runIf(FULL)('completes when the coordinator is killed during fetch and during delivery', async () => {
+    it('completes when the coordinator is killed during fetch and during delivery', async () => {
       await storeSecret('reader', server.login.secretKey)
       await storeSecret('writer', server.login.secretKey)
       const fetching = gate.hold(/^GET \/data\/in\/two\.txt/)
@@ -115,7 +114,7 @@ describe.skipIf(SERVERS.s3 === undefined)(
       }
     })
 
-    it.runIf(SLOW)('keeps the results when its destination refuses them, and writes them at the next try', async () => {
+    it('keeps the results when its destination refuses them, and writes them at the next try', async () => {
       await storeSecret('reader', server.login.secretKey)
       await storeSecret('writer', 'a wrong one')
       const id = await runJob()

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
-import { FULL, SLOW } from '../support/full.ts'
+import { FULL } from '../support/full.ts'
 import { HAS_ENGINE, openRig, type Rig, CONTAINER_SKIP_REASON } from './support/engine.ts'
 import { busyboxLayer, makeImage, tar, type TestImage } from './support/image.ts'
 
@@ -95,7 +95,7 @@ describe.skipIf(CONTAINER_SKIP_REASON !== undefined)('hostile apps', () => {
   })
 
   // Takes a minute and does not depend on the engine.
-  it.runIf(FULL)('a million tiny files are stopped while they are made', async () => {
+  it('a million tiny files are stopped while they are made', async () => {
     await fails(
       'i=0; while true; do echo x > /results/$i || exit 5; i=$((i+1)); done',
       'OUTPUT_EXCEEDED',
@@ -109,7 +109,7 @@ describe.skipIf(CONTAINER_SKIP_REASON !== undefined)('hostile apps', () => {
   })
 
   // Output beyond the cap is read at 6 MiB a second at most, so a GiB takes three minutes on an idle machine.
-  it.runIf(SLOW)(`${FLOOD_MIB} MiB of output are capped and taken without harm`, async () => {
+  it(`${FLOOD_MIB} MiB of output are capped and taken without harm`, async () => {
     const { outcome } = await rig.run(
       image,
       `yes "a line that is not short at all, so that it goes faster" | head -c ${FLOOD_MIB * MIB}; echo done >&2`,
@@ -332,7 +332,7 @@ describe.skipIf(CONTAINER_SKIP_REASON !== undefined || !root)('a full disk', () 
 
   // An engine stores images elsewhere.
   // Unpacking this much can take minutes on a busy machine.
-  it.runIf(SLOW && !HAS_ENGINE)('cannot be caused by an image decompression bomb', { timeout: 900_000 }, async () => {
+  it.runIf(!HAS_ENGINE)('cannot be caused by an image decompression bomb', { timeout: 900_000 }, async () => {
     const image = makeImage([await busyboxLayer(), await tar([{ name: 'zeros', content: Buffer.alloc(250 * MIB) }])])
     const { outcome } = await rig.run(image, 'true')
     expect(outcome).toMatchObject({ ok: false, failureClass: 'node', code: 'DISK_FULL' })
