@@ -1,4 +1,4 @@
-import { THROUGH_COMMANDS } from '../../src/model/through-commands.ts'
+import { THROUGH_COMMANDS, throughCommandOf } from '../../src/model/through-commands.ts'
 
 const INTRODUCTION = `# Commands for other formats
 
@@ -8,6 +8,14 @@ of content, and fails on a damaged file.
 
 The tool must be in the app's image. A job that meets such a file proposes the commands of its format, joined by \`||\`.`
 
+const BINARY = `## Raw binary numbers
+
+Needs od, and sed for a header. The first command reads doubles; write 4 for single precision. The second reads those
+that follow a text header, as from ngspice, and leaves out its dated lines.
+
+    ${throughCommandOf('binary f8')}
+    ${throughCommandOf('binary f8 after Binary:')}`
+
 /** The text of docs/through.md. */
 export function throughPage(): string {
   const sections = Object.values(THROUGH_COMMANDS).map(({ title, omits, commands }) => {
@@ -15,5 +23,5 @@ export function throughPage(): string {
     const needs = `Needs ${Object.keys(commands).join(' or ')}.${omits === '' ? '' : ` Leaves out ${omits}.`}`
     return `## ${title}\n\n${needs}\n\n${lines.join('\n')}`
   })
-  return `${[INTRODUCTION, ...sections].join('\n\n')}\n`
+  return `${[INTRODUCTION, ...sections, BINARY].join('\n\n')}\n`
 }

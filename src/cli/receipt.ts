@@ -90,6 +90,7 @@ async function verify(file: string, command: VerifyCommand): Promise<number> {
   const summary = { ok, problems: problems.named, count: problems.count }
   const statement = worker?.statement ?? job?.statement
   const attestations = job?.statement === undefined ? undefined : job.attestations
+  const unverified = job?.apps.at(-1)?.unverified
   const lines = (): readonly string[] => {
     if (!ok) return problemLines(file, problems)
     if (worker?.statement !== undefined) return workerLines(file, worker, worker.statement)
@@ -97,7 +98,7 @@ async function verify(file: string, command: VerifyCommand): Promise<number> {
     const notes = isCommandRecipe(recipe) ? [UNVERIFIED] : revisionLines(JSON.parse(recipe) as JobRecipe)
     return [...jobLines(file, command.outputs, job, job.statement, rerun), ...notes]
   }
-  printResult(command.output, { ...summary, statement, attestations, rerun }, ...lines())
+  printResult(command.output, { ...summary, statement, attestations, rerun, unverified }, ...lines())
   return ok ? EXIT.done : EXIT.verification
 }
 
@@ -148,6 +149,7 @@ function jobLines(
       `${counted(checks.audits, 'result')} audited at random, ${counted(statement.disputes, 'chunk')} ` +
       `with results that differed, ${counted(statement.strikes, 'result')} found wrong, ` +
       `${counted(statement.referenceRuns, 'chunk')} run by the coordinator itself`,
+    ...[...new Set(apps.flatMap(({ unverified = [] }) => unverified))].map(files => `  unverified  ${files}`),
     outputs !== undefined && `  outputs     ${statement.outputs} files in ${outputs} are those of the receipt`,
     rerun !== undefined &&
       `  run again   ${rerun.chunks.length} chunks gave the same: ${rerun.chunks.join(', ')} (--seed ${rerun.seed})`

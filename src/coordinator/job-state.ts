@@ -68,6 +68,10 @@ export interface Chunk {
   verdicts?: Readonly<Record<string, Verdict>>
   /** what the built-in comparator found, under the same keys */
   differences?: Readonly<Record<string, string>>
+  /** the size of the largest difference that the rules accepted, under the same keys */
+  tolerated?: Readonly<Record<string, number>>
+  /** one of those is larger than what honest machines have shown */
+  hasNewTolerance?: true
   /** how its stored result counts in the job's `coverage` */
   coverage?: CoverageKind
 
@@ -277,7 +281,13 @@ export interface JobRecord {
   differences?: readonly Dispute[]
   /** the differences since the rules last changed, from which advice.ts proposes a rule */
   differenceKinds?: readonly DifferenceKind[]
-  largestAccepted?: AcceptedDifference
+  /** the differences that the rules accepted */
+  toleratedKinds?: readonly DifferenceKind[]
+  /** the globs of `check` that no result has matched; absent before the first result */
+  unmatchedChecks?: readonly string[]
+  /** the rules made the differing files of this many chunks equal */
+  blindRule?: { readonly glob: string; readonly example: readonly number[]; readonly chunks: number }
+  largestAccepted?: AcceptedDifference | undefined
   unverifiedParts?: readonly string[]
   /** notices about the latest workers that it struck */
   struck?: readonly { readonly worker: string; readonly text: string }[]
@@ -316,6 +326,8 @@ export interface DifferenceKind {
   /** two runs of the coordinator have differed like this */
   readonly isRepeat?: true
   readonly missing?: Difference['missing']
+  /** if no rule accepts it: the files of one such run */
+  readonly files?: readonly string[]
 }
 
 export interface Sighting {
@@ -483,6 +495,9 @@ export interface LiveState {
   hasDelayedRepeat?: true
   /** chunks whose running comparison began under earlier rules */
   readonly staleChecks: Set<number>
+  /** the first chunk that had each of `Comparison.remainders`, and the chunks that share one */
+  readonly remainders: Map<string, number>
+  readonly blindChunks: Set<number>
   /** chunks awaiting the result checker, with the earliest time to run it */
   readonly resultChecksDue: Map<number, number>
 }

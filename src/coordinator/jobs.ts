@@ -1,3 +1,5 @@
+import { runsCommands } from '../model/command-results.ts'
+import { unmatchedChecksError } from '../model/job-comparison.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { LIMITS } from '../model/limits.ts'
 import { type ChunkRef, hasProvisionalKey } from '../model/pending-hash.ts'
@@ -162,6 +164,9 @@ export function advanceJob(turn: Turn, job: Job): void {
     })
     return
   }
+  // A `map` may consist of several jobs, so its client decides.
+  if ((record.unmatchedChecks?.length ?? 0) > 0 && !runsCommands(record.spec.app.manifest))
+    return failJob(turn, job, unmatchedChecksError(record.unmatchedChecks ?? []))
   if (record.state === 'STALLED') setState(turn, job, 'RUNNING')
   setState(turn, job, 'SETTLING')
   settleJob(turn, job)

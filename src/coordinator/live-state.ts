@@ -15,6 +15,8 @@ export function newLiveState(): LiveState {
     batches: new Map(),
     tallies: new BoundedMap(MAX_TRACKED_WORKERS),
     staleChecks: new Set(),
+    remainders: new Map(),
+    blindChunks: new Set(),
     resultChecksDue: new Map(),
     referenceQueue: new Set(),
     awards: new Awards(),

@@ -106,6 +106,8 @@ export const ManifestSchema = Type.Object(
     comparator: Type.Optional(Type.String({ minLength: 1, maxLength: 255 })),
     /** rules for the built-in comparator; other apps may use the name freely, so `checkCompareRules` validates it */
     compare: Type.Optional(Type.Unknown()),
+    /** globs of the result files that are compared; see `checkedFilesOf` */
+    check: Type.Optional(Type.Unknown()),
     /** file of a `self-checked` app that checks one result of a chunk */
     checker: Type.Optional(Type.String({ minLength: 1, maxLength: 255 }))
   },

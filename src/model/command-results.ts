@@ -36,12 +36,27 @@ export function hasKilledCommand(files: readonly FileRef[]): boolean {
   return files.some(({ path }) => METADATA.exec(path)?.[1] === 'killed')
 }
 
-/** Translates globs for a command's directory into globs for the result of its chunk. */
+/** False for the runner's own files, such as the exit codes. */
+export function isCommandOutput(path: string): boolean {
+  return isWrittenByCommand(path) || STREAM_FILES.has(commandFileName(path))
+}
+
+/** The files of the command that wrote `path`, by their names. */
+export function filesBeside(path: string, paths: readonly string[]): readonly string[] {
+  const directoryOf = (one: string): string | undefined => COMMAND_DIRECTORY.exec(one)?.[0]
+  return paths.filter(one => isWrittenByCommand(one) && directoryOf(one) === directoryOf(path)).map(commandFileName)
+}
+
+/** Compared whatever files a job checks: the exit codes, and the files whose names travel apart from them. */
+export const RUNNER_FILES = '*/.nightshift/{ends,killed,*.file}'
+
+/** Translates a glob for a command's directory into one for the result of its chunk. */
+export function globForChunks(glob: string): string {
+  const stream = STREAM_FILES.get(glob)
+  if (stream !== undefined) return `*/.nightshift/${stream}`
+  return glob.includes('/') ? `**/${glob.replace(/^\.\//, '')}` : glob
+}
+
 export function rulesForChunks(rules: CompareRules): CompareRules {
-  const translated = (glob: string): string => {
-    const stream = STREAM_FILES.get(glob)
-    if (stream !== undefined) return `*/.nightshift/${stream}`
-    return glob.includes('/') ? `**/${glob.replace(/^\.\//, '')}` : glob
-  }
-  return Object.fromEntries(Object.entries(rules).map(([glob, rule]) => [translated(glob), rule]))
+  return Object.fromEntries(Object.entries(rules).map(([glob, rule]) => [globForChunks(glob), rule]))
 }

@@ -20,6 +20,8 @@ export const MAX_NAMED_COLUMNS = 64
 const CompareRuleSchema = Type.Object(
   {
     tolerance: Type.Optional(Tolerance),
+    /** the default rule applies, although a more general glob has a tolerance of 0 */
+    rounding: Type.Optional(Type.Boolean()),
     ...closeness,
     /** by the name of a column, key or array */
     columns: Type.Optional(Type.Record(Type.String(), ClosenessSchema, { maxProperties: MAX_NAMED_COLUMNS })),
@@ -38,8 +40,16 @@ export type CompareRule = Static<typeof CompareRuleSchema>
 export const CompareRulesSchema = Type.Record(Type.String(), CompareRuleSchema, { maxProperties: 32 })
 export type CompareRules = Static<typeof CompareRulesSchema>
 
+/** Globs of the files that are compared. The others are delivered unverified. */
+export const CheckedFilesSchema = Type.Array(Type.String({ minLength: 1, maxLength: 1024 }), {
+  minItems: 1,
+  maxItems: 32
+})
+
 /** What the built-in comparator is asked. */
 export interface CompareSettings {
+  /** see `CheckedFilesSchema`; default: all files */
+  readonly check?: readonly string[] | undefined
   readonly rules: CompareRules
   /** the job's own, which overrides that of the rules. Only 0 also overrides `relative`, `absolute` and `columns` */
   readonly tolerance?: number | undefined
@@ -82,7 +92,7 @@ const DifferenceSchema = Type.Object(
     missing: Type.Optional(Choice(['ffmpeg', 'tables'])),
     /** the side that is malformed, or on which `through` failed */
     unreadable: Type.Optional(Choice(['expected', 'actual', 'both'])),
-    /** a key of `THROUGH_COMMANDS`, whose command would make the file comparable */
+    /** what `throughCommandOf` takes, whose command would make the file comparable */
     format: Type.Optional(Text),
     /** of each column that failed; empty if equal bytes were demanded and the default rule accepts the file */
     noise: Type.Optional(Type.Array(NoiseSchema, { maxItems: MAX_NAMED_COLUMNS }))
@@ -124,7 +134,10 @@ export const ComparisonSchema = Type.Object(
   },
   { additionalProperties: false }
 )
-export type Comparison = Static<typeof ComparisonSchema>
+export type Comparison = Static<typeof ComparisonSchema> & {
+  /** Hashes of what the rules left of files that differ. A rule is blind if other chunks have the same. */
+  readonly remainders?: readonly { readonly file: string; readonly sha256: string }[]
+}
 
 /** Two results of a chunk that did not count as equal. */
 export interface Dispute {

@@ -1,7 +1,7 @@
 // How a job compares results: by its app's manifest, with the job's own settings on top.
 import { type Determinism, type Manifest, resultCheckerOf, usesBuiltinComparator } from './block.ts'
-import { rulesForChunks, runsCommands, STDERR } from './command-results.ts'
-import { type CompareRule, type CompareRules, type CompareSettings, DEFAULT_TOLERANCE } from './comparison.ts'
+import { globForChunks, rulesForChunks, RUNNER_FILES, runsCommands, STDERR } from './command-results.ts'
+import type { CompareRule, CompareRules, CompareSettings } from './comparison.ts'
 import { NightshiftError } from './errors.ts'
 import type { JobSpec } from './job.ts'
 import { settingsWith } from './job-settings.ts'
@@ -9,17 +9,36 @@ import { settingsWith } from './job-settings.ts'
 /** The settings of a job that override its app's manifest. */
 export const COMPARISON_SETTINGS = settingsWith('comparison')
 
-export type ComparedSpec = Pick<JobSpec, 'app' | 'ignoresStderr'> & {
+export type ComparedSpec = Pick<JobSpec, 'ignoresStderr'> & {
+  readonly app: Pick<JobSpec['app'], 'manifest'>
   readonly config: Pick<JobSpec['config'], (typeof COMPARISON_SETTINGS)[number]>
 }
 
-/** What `app new` of release 0.5 wrote. It stands for the default rule, which is stricter than a stated tolerance. */
-const SCAFFOLD_RULE = JSON.stringify({ tolerance: DEFAULT_TOLERANCE })
-
 /** A manifest's rules apply only where it selects the built-in comparator. */
 export function compareRulesOf(manifest: Manifest): CompareRules {
-  const rules = usesBuiltinComparator(manifest) ? ((manifest.compare ?? {}) as CompareRules) : {}
-  return JSON.stringify(rules['*']) === SCAFFOLD_RULE ? { ...rules, '*': {} } : rules
+  return usesBuiltinComparator(manifest) ? ((manifest.compare ?? {}) as CompareRules) : {}
+}
+
+/** Undefined if all files are compared. Earlier manifests may use the name `check` for something else than a list. */
+export function checkedFilesOf({ app: { manifest }, config }: ComparedSpec): readonly string[] | undefined {
+  const isDeclared = Array.isArray(manifest.check) && manifest.type === 'app' && mayUseComparator(manifest)
+  return config.check ?? (isDeclared ? (manifest.check as string[]) : undefined)
+}
+
+function mayUseComparator(manifest: Manifest): boolean {
+  return resultCheckerOf(manifest) === undefined && manifest.determinism !== 'none'
+}
+
+/** Describes the files that are delivered without having been compared, under any of the job's settings so far. */
+export function uncheckedFilesOf(spec: ComparedSpec & Pick<JobSpec, 'revisions'>): readonly string[] {
+  const isMap = runsCommands(spec.app.manifest)
+  const texts = [...(spec.revisions ?? []), spec.config].flatMap(config => {
+    const check = checkedFilesOf({ app: spec.app, config })
+    const ignored = Object.entries(config.compare ?? {}).filter(([, { ignore }]) => isMap && ignore === true)
+    const others = check === undefined ? [] : [`all ${isMap ? 'output' : 'files'} except ${check.join(', ')}`]
+    return [...others, ...ignored.map(([glob]) => glob)]
+  })
+  return [...new Set(spec.ignoresStderr === true ? [...texts, STDERR] : texts)]
 }
 
 /** Rules select `fuzzy`, unless the job states another determinism. */
@@ -31,6 +50,7 @@ export function determinismOf({ app, config }: ComparedSpec): Determinism {
 export function usesComparator(spec: ComparedSpec): boolean {
   const { app, config, ignoresStderr = false } = spec
   if (config.tolerance !== undefined || config.compare !== undefined || ignoresStderr) return true
+  if (checkedFilesOf(spec) !== undefined) return true
   return config.determinism === undefined ? usesBuiltinComparator(app.manifest) : config.determinism === 'fuzzy'
 }
 
@@ -41,8 +61,11 @@ export function compareSettingsOf(spec: ComparedSpec): CompareSettings {
   const rules = { ...declared }
   for (const [glob, rule] of Object.entries(config.compare ?? {})) rules[glob] = merged(declared[glob] ?? {}, rule)
   if (ignoresStderr) rules[STDERR] = { ignore: true }
+  const check = checkedFilesOf(spec)
+  const isMap = runsCommands(app.manifest)
   return {
-    rules: runsCommands(app.manifest) ? rulesForChunks(rules) : rules,
+    ...(check && { check: isMap ? [...check.map(globForChunks), RUNNER_FILES] : check }),
+    rules: isMap ? rulesForChunks(rules) : rules,
     tolerance: config.tolerance ?? (determinismOf(spec) === 'fuzzy' ? undefined : 0)
   }
 }
@@ -60,9 +83,15 @@ export function ignoresFiles(spec: ComparedSpec): boolean {
 export function checkComparisonSettings({ app: { manifest }, config }: ComparedSpec): void {
   const setting = COMPARISON_SETTINGS.find(name => config[name] !== undefined)
   const script = resultCheckerOf(manifest)
-  if (setting === undefined || (script === undefined && manifest.determinism !== 'none')) return
+  if (setting === undefined || mayUseComparator(manifest)) return
   const why = script === undefined ? 'declares that they cannot be compared' : `checks them with its own ${script}`
   throw new NightshiftError('NS_E_CONFIG', `--${setting} does not apply to results of ${manifest.name}, which ${why}`, {
     remedy: `leave out --${setting}, or set "determinism": "fuzzy" without a comparator in its manifest.json`
+  })
+}
+
+export function unmatchedChecksError(globs: readonly string[]): NightshiftError {
+  return new NightshiftError('NS_E_CONFIG', `no result file matches --check ${globs.join(', ')}`, {
+    remedy: 'correct the glob and run it again, since the files that you meant were not compared'
   })
 }

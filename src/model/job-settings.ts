@@ -2,7 +2,7 @@
 import { type Static, type TSchema, Type } from '@sinclair/typebox'
 import { TRUST_LEVELS } from './block.ts'
 import { BYC_PATTERN } from './bytechip.ts'
-import { CompareRulesSchema, Tolerance } from './comparison.ts'
+import { CheckedFilesSchema, CompareRulesSchema, Tolerance } from './comparison.ts'
 import { Choice, closed } from './files.ts'
 
 /** The kinds of determinism that need no script of the app, so that a job can choose among them. */
@@ -124,6 +124,12 @@ export const JOB_SETTINGS = {
     schema: Type.Optional(Type.Integer({ minimum: 1, maximum: 7 })),
     flag: { usage: '--replicas <n>', help: 'require N matching independent results, regardless of reputation' },
     traits: ['templated']
+  },
+  /** replaces `check` of the app's manifest */
+  check: {
+    schema: Type.Optional(CheckedFilesSchema),
+    flag: { usage: '--check <glob>', help: 'compare only these files, and deliver the others unverified; repeatable' },
+    traits: ['changeable', 'revised', 'comparison']
   },
   /** selects the built-in comparator, and overrides the tolerances in the app's manifest */
   tolerance: {

@@ -156,8 +156,12 @@ interface VerificationView {
   readonly tolerance?: number
   /** the largest difference between two results that counted as equal */
   readonly largestAccepted?: AcceptedDifference
-  /** examples of the parts of files that differed, and that the comparator leaves out */
+  /** the files that are not compared, and the parts of others that differed and that the comparator leaves out */
   readonly unverifiedParts?: readonly string[]
+  /** the globs of `check` that no result has matched so far */
+  readonly unmatchedChecks?: readonly string[]
+  /** chunks whose differing results the rules made equal to those of other chunks */
+  readonly blindChunks?: number
   /** long-run mean percentage of correct results, and no bound for this job; 0 for a non-deterministic app */
   readonly achieved?: number
   /** executions per accepted result so far */

@@ -3,7 +3,7 @@ import { BYC_PATTERN } from './bytechip.ts'
 import { OkCodes } from './command.ts'
 import { Choice, closed } from './files.ts'
 import { LIMITS } from './limits.ts'
-import { CompareRulesSchema, Tolerance } from './comparison.ts'
+import { CheckedFilesSchema, CompareRulesSchema, Tolerance } from './comparison.ts'
 import { JOB_DETERMINISMS } from './job-settings.ts'
 
 const Texts = (description: string) => Type.Optional(Type.Array(Type.String(), { description }))
@@ -41,6 +41,7 @@ export const MapParametersSchema = Type.Object(
     gpus: Type.Optional(Type.Integer({ minimum: 0, maximum: 16, description: 'GPUs per command' })),
     memoryGiB: Positive,
     priority: Type.Optional(Type.Integer({ minimum: -100, maximum: 100 })),
+    check: Type.Optional(CheckedFilesSchema),
     tolerance: Type.Optional(Tolerance),
     compare: Type.Optional(CompareRulesSchema),
     determinism: Type.Optional(Choice(MAP_DETERMINISMS)),
@@ -54,5 +55,5 @@ export const MapParametersSchema = Type.Object(
 export type MapParameters = Static<typeof MapParametersSchema>
 
 /** How results of untrusted workers are checked. */
-export const VERIFICATION_OPTIONS = ['tolerance', 'compare', 'determinism', 'replicas', 'distrust'] as const
+export const VERIFICATION_OPTIONS = ['check', 'tolerance', 'compare', 'determinism', 'replicas', 'distrust'] as const
 export type VerificationOptions = Readonly<Pick<MapParameters, (typeof VERIFICATION_OPTIONS)[number]>>

@@ -1,5 +1,5 @@
 import type { Closeness, CompareRule, CompareRules, Difference, Noise } from './comparison.ts'
-import { throughCommandOf } from './through-commands.ts'
+import { LINE_FILTERS, throughCommandOf } from './through-commands.ts'
 
 /** Other chunks will differ by more than the few that were seen. */
 const PSNR_MARGIN = 3
@@ -13,12 +13,67 @@ export interface ProposedRule {
 }
 
 /**
- * The narrowest rule that accepts this kind of difference in all chunks of a job. An empty rule selects the default
- * comparison, for a job that demanded equal bytes.
+ * The narrowest rule that accepts this kind of difference in all chunks of a job. It has `rounding` only if numbers
+ * differ, so that the others stay exact where a job demanded equal bytes.
  */
 export function proposedRule(difference: Difference): ProposedRule | undefined {
   const rule = difference.file === '' ? undefined : ruleFor(difference)
-  return rule && { glob: globOf(difference.file), rule }
+  const isNumeric = (difference.noise ?? difference.psnr) !== undefined
+  return rule && { glob: globOf(difference.file), rule: isNumeric ? { ...rule, rounding: true } : rule }
+}
+
+/** Compares all content exactly, until a more specific rule has `rounding`. */
+export const EXACT_RULES: CompareRules = { '*': { tolerance: 0 } }
+
+export function hasRounding(rules: CompareRules): boolean {
+  return Object.values(rules).some(({ rounding }) => rounding === true)
+}
+
+/** Leaves out `rounding` where no rule demands exact content, since it then says nothing. */
+export function withoutNeedlessRounding(rules: CompareRules): CompareRules {
+  if (Object.values(rules).some(({ tolerance }) => tolerance === 0)) return rules
+  const entries = Object.entries(rules).map(([glob, { rounding: _, ...rule }]) => [glob, rule] as const)
+  return Object.fromEntries(entries.filter(([, rule]) => Object.keys(rule).length > 0))
+}
+
+/** Whether the proposed rule would hide content in other files that its glob matches. */
+export function dropsLines({ format = '' }: Difference): boolean {
+  return Object.hasOwn(LINE_FILTERS, format)
+}
+
+/** The settings that a proposal gives a job. */
+export interface ProposedSettings {
+  readonly check?: string[] | undefined
+  readonly determinism?: 'bitwise' | 'class' | 'fuzzy' | undefined
+  readonly compare?: CompareRules | undefined
+}
+
+/**
+ * Numbers that had to be exact stay so, except in the files whose numbers have differed.
+ * @param exactAs the job's determinism, if it allowed no number to differ
+ */
+export function narrowestSettings(
+  rules: CompareRules,
+  exactAs?: 'bitwise' | 'class',
+  byClass?: 'class'
+): ProposedSettings {
+  const determinism = byClass ?? (hasRounding(rules) ? undefined : exactAs) ?? 'fuzzy'
+  const compare = withoutNeedlessRounding(determinism === 'fuzzy' && exactAs ? { ...EXACT_RULES, ...rules } : rules)
+  return { determinism, compare: Object.keys(compare).length > 0 ? compare : undefined }
+}
+
+/** As the words of a command line. */
+export function optionsOf({ check = [], determinism, compare = {} }: ProposedSettings): readonly string[] {
+  const isCommandOnly = ([glob, rule]: [string, CompareRule]): boolean =>
+    Object.keys(rule).join() === 'through' && !glob.includes('=')
+  const entries = Object.entries(compare)
+  const others = entries.filter(entry => !isCommandOnly(entry))
+  return [
+    ...check.flatMap(glob => ['--check', glob]),
+    ...(determinism === undefined ? [] : ['--determinism', determinism]),
+    ...entries.filter(isCommandOnly).flatMap(([glob, { through }]) => ['--compare-through', `${glob}=${through}`]),
+    ...(others.length === 0 ? [] : ['--compare', JSON.stringify(Object.fromEntries(others))])
+  ]
 }
 
 /** Adds a rule for each difference to `rules`. Undefined if no rule accepts one of them. */
@@ -36,12 +91,15 @@ export function withProposedRules(
   return all
 }
 
+export function escapeGlob(text: string): string {
+  return text.replaceAll(/[*?[{\\]/g, '\\$&')
+}
+
 /** Names and directories differ between chunks, so only the extension counts. */
 export function globOf(file: string): string {
-  const escaped = (text: string): string => text.replaceAll(/[*?[{\\]/g, '\\$&')
   const name = file.slice(file.lastIndexOf('/') + 1)
   const [extension] = /(?<=.)\.([a-z][a-z\d]{0,4}\.(gz|xz|zst|bz2)|[a-z][a-z\d]*)$/i.exec(name) ?? []
-  return extension === undefined ? escaped(name).replaceAll(/\d+/g, '*') : `*${extension}`
+  return extension === undefined ? escapeGlob(name).replaceAll(/\d+/g, '*') : `*${extension}`
 }
 
 function ruleFor({ format, noise, psnr }: Difference): CompareRule | undefined {
@@ -84,6 +142,8 @@ export function widened(old: CompareRule, added: CompareRule): CompareRule {
     ...old,
     ...added,
     ...looser(old, added),
+    // for one format, a command that also prints its numbers extends the one that only drops its date
+    ...(added.through !== undefined && old.through?.startsWith(added.through) === true && { through: old.through }),
     ...(old.psnr === undefined ? {} : { psnr: Math.min(old.psnr, added.psnr ?? Infinity) }),
     ...(columns.size === 0 ? {} : { columns: Object.fromEntries(columns) })
   }

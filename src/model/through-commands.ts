@@ -165,8 +165,7 @@ export const THROUGH_COMMANDS = {
     omits: `the lines that match, and fails if there are more than ${MAX_DATED_LINES}`,
     commands: {
       grep:
-        `[ $(grep -aciE '${LINE_FILTERS.dates.source}' {}) -le ${MAX_DATED_LINES} ] && ` +
-        `grep -aviE '${LINE_FILTERS.dates.source}' {}`
+        `p='${LINE_FILTERS.dates.source}'; ` + `[ $(grep -aciE "$p" {}) -le ${MAX_DATED_LINES} ] && grep -aviE "$p" {}`
     }
   }
 } as const satisfies Readonly<Record<string, ThroughCommands>>
@@ -175,6 +174,18 @@ export type ThroughFormat = keyof typeof THROUGH_COMMANDS
 
 /** The image's tools are unknown, so the command tries each alternative in turn. */
 export function throughCommandOf(format: string): string | undefined {
-  if (!Object.hasOwn(THROUGH_COMMANDS, format)) return undefined
+  if (!Object.hasOwn(THROUGH_COMMANDS, format)) return binaryCommandOf(format)
   return Object.values(THROUGH_COMMANDS[format as ThroughFormat].commands).join(' || ')
+}
+
+/** Such as "binary f8 after Binary:". It comes from untrusted files, so it admits nothing that a shell evaluates. */
+const BINARY_FORMAT = /^binary(?: (f[48]))?(?: from ([1-7]))?(?: after ([\w :#-]{1,40}))?$/
+
+/** Prints floating-point numbers as text, after the lines of a header that have no date. */
+function binaryCommandOf(format: string): string | undefined {
+  const [, type, offset, headerEnd] = BINARY_FORMAT.exec(format) ?? []
+  const od = type && `od -An -v -t${type} -w${type.slice(1)}`
+  if (headerEnd === undefined) return od && `${od}${offset === undefined ? '' : ` -j${offset}`} {}`
+  const header = `sed '/^${headerEnd}$/q' {} | grep -aviE '${LINE_FILTERS.dates.source}'`
+  return `${header} && sed '1,/^${headerEnd}$/d' {}${od === undefined ? '' : ` | ${od}`}`
 }

@@ -85,6 +85,8 @@ export interface RecipeApp extends ProvenanceHashes {
   /** by revision of the job's settings */
   readonly earlierSpecHashes?: readonly string[] | undefined
   readonly determinism: Determinism
+  /** describes the files that were delivered without a comparison */
+  readonly unverified?: readonly string[] | undefined
   readonly ignoresPosition?: boolean | undefined
 }
 

@@ -4,7 +4,7 @@ import { type Block, resultCheckerOf, usesBuiltinComparator } from '../model/blo
 import { comparePaths } from '../model/paths.ts'
 import type { Reason } from '../model/reasons.ts'
 import { ALL_JOBS } from '../model/restriction.ts'
-import type { ComparedSpec } from '../model/job-comparison.ts'
+import { checkedFilesOf, type ComparedSpec } from '../model/job-comparison.ts'
 
 /**
  * A coordinator's record of one worker, keyed by peer ID. Not by operator name, which anyone could claim to get that
@@ -372,7 +372,7 @@ export function auditRate(passes: number, policy: Policy): number {
 export function appClass(
   { manifest, files }: Pick<Block, 'manifest' | 'files'>,
   imageDigest?: string,
-  { tolerance = 0, compare, determinism }: ComparedSpec['config'] = {}
+  { tolerance = 0, compare, determinism, check }: ComparedSpec['config'] = {}
 ): string {
   const content = [...files]
     .sort((a, b) => comparePaths(a.path, b.path))
@@ -381,7 +381,8 @@ export function appClass(
   const checker = resultCheckerOf(manifest)
   const checking = checker === undefined ? [] : [manifest.determinism, checker]
   const rules = usesBuiltinComparator(manifest) ? [manifest.compare ?? {}] : []
-  const own = [tolerance === 0 ? undefined : tolerance, compare, determinism].filter(it => it !== undefined)
+  const checked = checkedFilesOf({ app: { manifest }, config: { check } })
+  const own = [tolerance === 0 ? undefined : tolerance, compare, determinism, checked].filter(it => it !== undefined)
   const comparing = [...rules, ...own]
   const hash = createSha256()
     .update('nightshift/app-class/1\0')

@@ -20,7 +20,7 @@ JOBS = "/v1/computing/jobs"
 FINAL_STATES = ("COMPLETED", "FAILED", "CANCELLED")
 SETTINGS = (
     *("budget", "max_price", "task_timeout", "job_timeout"),
-    *("retries", "priority", "memory_mib", "allow_partial", "tolerance"),
+    *("retries", "priority", "memory_mib", "allow_partial", "tolerance", "check"),
 )
 RETRY_S = 0.5
 GIT_NAME = re.compile(r"(?:^|(?<=/))(HEAD(?![. ]*/)|\.git)(?=[. ]*($|/))", re.IGNORECASE)

@@ -5,7 +5,7 @@ import { type FlagSetting, JOB_DETERMINISMS } from '../../model/job-settings.ts'
 import { settingOption } from './setting-options.ts'
 
 /** The settings whose options `withComparisonOptions` adds. */
-export const COMPARISON_OPTIONS: readonly FlagSetting[] = ['tolerance', 'compare', 'determinism', 'distrust']
+export const COMPARISON_OPTIONS: readonly FlagSetting[] = ['check', 'tolerance', 'compare', 'determinism', 'distrust']
 
 /** Adds the options that say how results are compared, and whose are not wanted. */
 export function withComparisonOptions(command: Command, determinisms: readonly string[] = JOB_DETERMINISMS): Command {
@@ -22,6 +22,7 @@ export function withComparisonOptions(command: Command, determinisms: readonly s
   // both options fill the same rules
   through.attributeName = () => 'compare'
   return command
+    .addOption(settingOption('check'))
     .addOption(settingOption('tolerance'))
     .addOption(settingOption('compare').argParser(withRules))
     .addOption(through.argParser(withThroughRule))

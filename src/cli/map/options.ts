@@ -91,6 +91,7 @@ export interface MapOptions extends CommandOptions, VerificationOptions {
   readonly after?: readonly string[]
   readonly checkpoint?: readonly string[]
   readonly checkpointEvery?: number
+  readonly test?: boolean
   // output
   readonly dryRun?: boolean
   readonly v?: boolean
@@ -244,6 +245,7 @@ export function withMapOptions(command: Command): Command {
     .option('--checkpoint <pattern>', 'files from which a restarted command resumes, such as {.}.ckpt', repeatable)
     .option('--checkpoint-every <time>', 'running time between two checkpoints', secondsFrom(0.1))
     .optionsGroup('With --trust open:')
+    .option('--test', 'only repeat two commands on this machine, and print the line that gets their results checked')
     .option('--replicas <n>', 'require N matching independent results, regardless of reputation', integerInRange(1, 7))
   return withComparisonOptions(command, MAP_DETERMINISMS)
     .optionsGroup('Output:')

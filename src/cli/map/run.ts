@@ -2,6 +2,8 @@ import { randomBytes } from 'node:crypto'
 import { rm } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import type { Nightshift } from '../../sdk/client/nightshift.ts'
+import { allowsUntrustedWorkers } from '../../commands/client/exposure-checks.ts'
+import { NightshiftError } from '../../model/errors.ts'
 import { newJobId } from '../../model/ids.ts'
 import { JobDirectory, type MapJobRecord, type MapJobTarget } from '../../commands/client/jobs/job-directory.ts'
 import { saveRequest } from '../../commands/client/jobs/stored-request.ts'
@@ -22,18 +24,23 @@ import { type MapWords, commandRequestOf } from './request.ts'
 
 /** `nightshift map`. Returns the exit code. */
 export async function runMap(words: MapWords, options: MapOptions, env = process.env): Promise<number> {
-  const isDryRun = options.dryRun === true
+  const isTest = options.test === true
+  const isDryRun = options.dryRun === true || isTest
   const output = watchOutput()
   const directory = new JobDirectory(newJobId({ bytes: randomBytes }))
   let spool: string | undefined
   let isInputOpen = false
   const spoolDirectory = async (): Promise<string> => {
-    if (options.detach !== true)
+    if (options.detach !== true || isTest)
       return (spool = await (await import('../../cluster/throw-away.ts')).throwAwayDirectory())
     directory.create()
     return (spool = directory.path)
   }
   try {
+    if (isTest && (!allowsUntrustedWorkers(options) || options.determinism === 'none'))
+      throw new NightshiftError('NS_E_USAGE', '--test shows how the results of untrusted workers can be compared', {
+        remedy: 'add --trust open, and leave out any --determinism none'
+      })
     if (!isDryRun) ignoreHangupUnderNohup()
     const needsOwnCluster = isDryRun || (checkNesting() && options.data === undefined)
     let client = needsOwnCluster ? undefined : await commandCoordinator(TERMINAL, options.data)
@@ -61,6 +68,7 @@ export async function runMap(words: MapWords, options: MapOptions, env = process
     const slots = async (): Promise<number> => await commandSlots(client)
     const request = await commandRequestOf(words, options, { env, mode, slots, spoolDirectory })
     isInputOpen = request.more !== undefined
+    if (isTest && options.dryRun !== true) return await (await import('./test.ts')).testMap(request, words, options)
     if (isDryRun) {
       await printCommands(request.commands)
       return EXIT.done

@@ -31,7 +31,7 @@ import { MIN_DEFAULT_CHUNK_BYTES } from './partition.ts'
 import { LONG_OUTPUT_LIST_FILES, acquireUserPermit } from './user-permits.ts'
 import { isAuthoritative } from '../verification/attempt-policy.ts'
 import { ignoresPosition } from '../../model/chunk-position.ts'
-import { determinismOf, usesComparator } from '../../model/job-comparison.ts'
+import { determinismOf, uncheckedFilesOf, usesComparator } from '../../model/job-comparison.ts'
 
 /** The accepted job spec. Receipts are shared, so the input is reduced to counts and a hash. */
 export interface JobRecipe extends Omit<JobSpec, 'source' | 'dataSource' | 'dataDestination'> {
@@ -287,6 +287,7 @@ export function readJobRecipe(text: string, chunks: number): readonly RecipeApp[
       ...provenanceHashesOf(task),
       name: `${spec.app.manifest.name}@${spec.app.manifest.version}`,
       determinism: usesComparator(spec) ? 'fuzzy' : determinismOf(spec),
+      unverified: uncheckedFilesOf(spec),
       specHash: textHash(JSON.stringify(task)),
       ignoresPosition: ignoresPosition(spec),
       earlierSpecHashes: recipe.revisions?.map((_, revision) => taskHashOf(specOfRevision(spec, revision), chunks))

@@ -1,3 +1,4 @@
+import { uncheckedFilesOf } from '../../model/job-comparison.ts'
 import { requirementWarnings } from '../../model/device-requirements.ts'
 import { earlyFailureWarning } from '../verification/pipeline/early-failure.ts'
 import { peerAccount } from '../../ledger/accounts.ts'
@@ -65,7 +66,7 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
       differences: record.differences,
       tolerance: record.spec.config.tolerance,
       largestAccepted: record.largestAccepted,
-      unverifiedParts: record.unverifiedParts,
+      ...unverifiedOf(record),
       overhead: computed === 0 ? 0 : Math.round((record.executions / computed) * 100) / 100,
       suspect: record.nondeterministic !== undefined
     },
@@ -330,4 +331,16 @@ export function viewWorkerAccounts(state: CoordinatorState): readonly WorkerAcco
       ...(ahead === undefined ? {} : { ahead: { seq: ahead.seq, receipted: formatByc(ahead.cumulative) } })
     }
   })
+}
+
+function unverifiedOf(
+  record: JobRecord
+): Pick<JobView['verification'], 'unverifiedParts' | 'unmatchedChecks' | 'blindChunks'> {
+  const { spec, unverifiedParts = [], unmatchedChecks = [], blindRule } = record
+  const parts = [...uncheckedFilesOf(spec), ...unverifiedParts]
+  return {
+    ...(parts.length > 0 && { unverifiedParts: parts }),
+    ...(unmatchedChecks.length > 0 && { unmatchedChecks }),
+    ...(blindRule && { blindChunks: blindRule.chunks })
+  }
 }

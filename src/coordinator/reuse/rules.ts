@@ -1,7 +1,13 @@
 // When the result of an earlier job holds for a new one: the app would see the same, the result was verified as
 // strictly as the new job asks, and nothing has come to light since about the hosts that gave it.
 import { permissionsRequestedBy } from '../../model/block.ts'
-import { type ComparedSpec, compareSettingsOf, determinismOf, usesComparator } from '../../model/job-comparison.ts'
+import {
+  checkedFilesOf,
+  type ComparedSpec,
+  compareSettingsOf,
+  determinismOf,
+  usesComparator
+} from '../../model/job-comparison.ts'
 import type { JobSpec } from '../../model/job.ts'
 import type { ReuseObstacle } from '../../model/reuse.ts'
 import { CERTAIN } from '../../verification/credibility.ts'
@@ -135,7 +141,13 @@ function comparesAsStrictly(before: JobSpec, spec: JobSpec): boolean {
       ? asked === undefined || !usesComparator({ app: before.app, config })
       : config.tolerance <= (asked ?? 0)
   const configs = [before.config, ...(before.revisions ?? [])]
-  const isStrict = configs.every(config => isTightEnough(config) && (hasOwnRulesOfNewJob(config) || isExact(config)))
+  const checksAllFiles = (config: ComparedSpec['config']): boolean => {
+    const checked = checkedFilesOf({ app: before.app, config })
+    return checked === undefined || checkedFilesOf(spec)?.every(glob => checked.includes(glob)) === true
+  }
+  const isStrict = configs.every(
+    config => checksAllFiles(config) && isTightEnough(config) && (hasOwnRulesOfNewJob(config) || isExact(config))
+  )
   return isStrict && rulesOf(before) === rulesOf(spec)
 }
 

@@ -14,10 +14,14 @@ export function comparisonChanged(turn: Turn, job: Job): void {
   if (record.verified === 0) delete record.nondeterministic
   record.nondeterministic &&= { ...record.nondeterministic, isReplaced: true }
   delete record.differenceKinds
+  delete record.unmatchedChecks
+  live.remainders.clear()
   for (const chunk of chunksAt(job, new Set([...job.active, ...job.unpaid, ...job.needsAttempt]))) {
     if (chunk.attempts.length === 0) continue
     delete chunk.verdicts
     delete chunk.differences
+    delete chunk.tolerated
+    delete chunk.hasNewTolerance
     for (const attempt of openAttempts(chunk))
       if (comparesByClass(job)) attempt.numericClass ??= coordinatorClass(state, job)
       else delete attempt.numericClass

@@ -8,6 +8,7 @@ import { GZIPPED_FORMATS, throughFormatOf } from './formats.ts'
 import { containerOf } from './media/containers.ts'
 import { compareMedia } from './media/media.ts'
 import { compareNpy, compareSafetensors } from './numbers/arrays.ts'
+import { binaryDifference } from './numbers/binary.ts'
 import { compareDatedText } from './numbers/dated-text.ts'
 import { compareParquet } from './numbers/parquet.ts'
 import {
@@ -38,7 +39,8 @@ export async function compareFiles(
   for (const name of paths) {
     const findings = new FileFindings(name)
     const { report, accept, skip, measure } = findings
-    const pair = { name, rule: ruleOf(name), demandsIdentity: settings.tolerance === 0, report, accept, skip, measure }
+    const rule = ruleOf(name)
+    const pair = { name, rule, demandsIdentity: rule.tolerance === 0, report, accept, skip, measure }
     const files = both(dirs, dir => join(dir, name))
     await withFiles(files, async regions => await comparePair({ ...pair, regions }, 0))
     comparison = joined(comparison, findings.comparison())
@@ -60,7 +62,11 @@ async function comparePair(pair: Omit<FilePair, 'compareMember'>, depth: number,
     format: format === otherFormat && pair.rule.through === undefined ? format : undefined
   } as const
   const [reader, otherReader] = both(heads, head => chosen ?? readerOf(name, head))
-  if (depth > MAX_ARCHIVE_DEPTH || (reader ?? otherReader) === undefined) return report(unknown)
+  if (depth > MAX_ARCHIVE_DEPTH) return report(unknown)
+  if ((reader ?? otherReader) === undefined) {
+    const binary = (format ?? otherFormat) === undefined ? binaryDifference(regions) : undefined
+    return report(binary === undefined ? unknown : { ...byBytes, severity: 'near', ...binary })
+  }
   if (reader === undefined || reader !== otherReader)
     return report({ ...byBytes, ...blame([reader === undefined, otherReader === undefined]) })
   const compareMember: FilePair['compareMember'] = async (member, inner, read) => {

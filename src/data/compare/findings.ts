@@ -11,7 +11,7 @@ import {
   relativeSize,
   SEVERITIES
 } from '../../model/comparison.ts'
-import { looser } from '../../model/proposed-rules.ts'
+import { globOf, looser } from '../../model/proposed-rules.ts'
 import type { MeasuredColumn, Reporter } from './pair.ts'
 
 /** Makes a text from an untrusted file short, and unable to start an escape sequence in a terminal. */
@@ -35,10 +35,17 @@ function largestFirst(a: Difference, b: Difference): number {
   return bySeverity || (relativeSize(a) === relativeSize(b) ? 0 : relativeSize(b) - relativeSize(a))
 }
 
+/** Turns "0/a.png: its text chunks" into "*.png: its text chunks". */
+export function partOfAll(part: string, globFor = globOf): string {
+  return part.replace(/^.*?(?=: )/s, file => globFor(file))
+}
+
 /** Joins the comparisons of different files. */
 export function joined(a: Comparison, b: Comparison): Comparison {
   const accepted = largerAccepted(a.accepted, b.accepted)
-  const unverified = [...new Set([...(a.unverified ?? []), ...(b.unverified ?? [])])].slice(0, MAX_REPORTED_FILES)
+  // one example of each kind, so that many files of one kind hide no other
+  const examples = new Map([...(a.unverified ?? []), ...(b.unverified ?? [])].map(part => [partOfAll(part), part]))
+  const unverified = [...examples.values()].slice(0, MAX_REPORTED_FILES)
   return {
     first: a.first ?? b.first,
     largest: [...a.largest, ...b.largest].sort(largestFirst).slice(0, MAX_REPORTED_FILES),

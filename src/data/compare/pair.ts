@@ -46,7 +46,7 @@ export interface FilePair extends Reporter {
   readonly isMember?: boolean
   readonly regions: Both<Region>
   readonly rule: CompareRule
-  /** the job allows no difference, so the default rule would already be a remedy */
+  /** the rule allows no difference, so the default rule would already be a remedy */
   readonly demandsIdentity: boolean
   /** Compares a member, by default by its own format. The only member of a gzip file has an empty name. */
   readonly compareMember: (name: string, regions: Both<Region>, reader?: FormatReader) => Promise<void>

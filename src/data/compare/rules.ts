@@ -1,10 +1,20 @@
 import { Value } from '@sinclair/typebox/value'
-import { posix } from 'node:path'
-import { pathPattern } from '../../fs/path-pattern.ts'
 import { hasShell, type Manifest } from '../../model/block.ts'
-import { type CompareRule, CompareRulesSchema, type CompareSettings } from '../../model/comparison.ts'
+import {
+  CheckedFilesSchema,
+  type CompareRule,
+  CompareRulesSchema,
+  type CompareSettings
+} from '../../model/comparison.ts'
 import { asNightshiftError, errorMessage, NightshiftError } from '../../model/errors.ts'
-import { type ComparedSpec, compareRulesOf, compareSettingsOf, ignoresFiles } from '../../model/job-comparison.ts'
+import {
+  checkedFilesOf,
+  type ComparedSpec,
+  compareRulesOf,
+  compareSettingsOf,
+  ignoresFiles
+} from '../../model/job-comparison.ts'
+import { globTest } from './globs.ts'
 
 /**
  * Returns the rule for a result file. A glob without a slash matches the file's name in any directory. Where several
@@ -13,15 +23,21 @@ import { type ComparedSpec, compareRulesOf, compareSettingsOf, ignoresFiles } fr
 export function ruleFinder({ rules, tolerance }: CompareSettings): (path: string) => CompareRule {
   const compiled = Object.entries(rules)
     .sort(([a], [b]) => a.length - b.length || (a < b ? -1 : 1))
-    .map(([glob, rule]) => ({ rule, isPath: glob.includes('/'), matches: pathPattern(glob, { hidden: true }) }))
+    .map(([glob, rule]) => ({ rule, matches: globTest(glob) }))
   return path => {
     let found: CompareRule = {}
-    for (const { rule, isPath, matches } of compiled)
-      if (matches(isPath ? path : posix.basename(path))) found = overridden(found, rule)
+    for (const { rule, matches } of compiled) if (matches(path)) found = overridden(found, rule)
+    if (found.rounding === true && found.tolerance === 0) found = { ...found, tolerance: undefined }
     if (tolerance === undefined) return found
     if (tolerance === 0) return { tolerance, ignore: found.ignore, through: found.through }
     return { ...found, tolerance, psnr: found.psnr === undefined ? undefined : Math.min(found.psnr, psnrOf(tolerance)) }
   }
+}
+
+/** Whether a file is compared at all. */
+export function comparedFileTest(settings: CompareSettings): (path: string) => boolean {
+  const [ruleOf, checks] = [ruleFinder(settings), settings.check?.map(globTest)]
+  return path => ruleOf(path).ignore !== true && checks?.some(matches => matches(path)) !== false
 }
 
 /** A file's tolerances are replaced together, and those of its columns one by one. */
@@ -47,12 +63,17 @@ export function ignoredFileTest(spec: ComparedSpec): (path: string) => boolean {
 /** @throws NS_E_MANIFEST_INVALID */
 export function checkCompareRules(manifest: Manifest): void {
   const rules = compareRulesOf(manifest)
+  const check = checkedFilesOf({ app: { manifest }, config: {} })
+  if (check !== undefined && !Value.Check(CheckedFilesSchema, check))
+    throw new NightshiftError('NS_E_MANIFEST_INVALID', `"check" of ${manifest.name} is no list of 1 to 32 globs`, {
+      remedy: 'write it like ["*.csv", "model.pt"]'
+    })
   try {
     const error = Value.Errors(CompareRulesSchema, rules).First()
     if (error !== undefined) throw new Error(`${error.path.replaceAll('~1', '/').slice(1)} ${error.message}`.trim())
     if (!hasShell(manifest.platform) && Object.values(rules).some(({ through }) => through !== undefined))
       throw new Error(`"through" needs a shell, which an app on ${manifest.platform} does not have`)
-    ruleFinder({ rules })
+    comparedFileTest({ rules, check })
   } catch (error) {
     throw new NightshiftError(
       'NS_E_MANIFEST_INVALID',
@@ -63,10 +84,10 @@ export function checkCompareRules(manifest: Manifest): void {
 }
 
 /** @throws NS_E_CONFIG if the rules that a job adds to those of its app cannot be applied */
-export function checkJobRules({ app, config: { compare } }: ComparedSpec): void {
-  if (compare === undefined) return
+export function checkJobRules({ app, config: { compare, check } }: ComparedSpec): void {
+  if ((compare ?? check) === undefined) return
   try {
-    checkCompareRules({ ...app.manifest, determinism: 'fuzzy', comparator: undefined, compare })
+    checkCompareRules({ ...app.manifest, determinism: 'fuzzy', comparator: undefined, compare, check })
   } catch (error) {
     const { message, remedy } = asNightshiftError(error)
     throw new NightshiftError('NS_E_CONFIG', message, { remedy })

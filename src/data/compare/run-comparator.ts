@@ -12,8 +12,9 @@ import type { Executor, InputFile, Limits } from '../../model/task.ts'
 import { MIB } from '../../model/units.ts'
 import { isPartInstalled, PROGRAM_ENTRY, programBundle } from '../engines/optional-dependencies.ts'
 import { clipText, joined } from './findings.ts'
+import { remaindersOf } from './remainders.ts'
 import { correctedCommand } from './released-commands.ts'
-import { ruleFinder } from './rules.ts'
+import { comparedFileTest, ruleFinder } from './rules.ts'
 import { type ComparedFile, printThrough, type ThroughSandbox } from './through.ts'
 
 export const COMPARATOR: Pick<ProgramEngine, 'name' | 'program'> = {
@@ -41,9 +42,9 @@ export async function runComparator(
   baseline: readonly ComparedFile[],
   other: readonly ComparedFile[]
 ): Promise<Comparison> {
-  const ruleOf = ruleFinder(run.settings)
+  const [ruleOf, isCompared] = [ruleFinder(run.settings), comparedFileTest(run.settings)]
   const byPath = (files: readonly ComparedFile[]): ReadonlyMap<string, ComparedFile> =>
-    new Map(files.filter(({ path }) => ruleOf(path).ignore !== true).map(file => [file.path, file]))
+    new Map(files.filter(({ path }) => isCompared(path)).map(file => [file.path, file]))
   const [a, b] = [byPath(baseline), byPath(other)]
   const unmatched = [...a.keys(), ...b.keys()].filter(path => a.has(path) !== b.has(path))
   if (unmatched.length > 0)
@@ -53,7 +54,6 @@ export async function runComparator(
   const commandOf = (path: string): string => correctedCommand(ruleOf(path).through ?? '')
   const direct = differing.filter(({ path }) => commandOf(path) === '')
   const indirect = differing.filter(({ path }) => commandOf(path) !== '')
-  if (indirect.length === 0) return await compareContent(run, direct, direct.map(counterpart))
   const { first, second, failures } = await printThrough(run.sandbox, indirect, indirect.map(counterpart), commandOf)
   const stillDiffers = (_: ComparedFile, i: number): boolean => first[i]?.sha256 !== second[i]?.sha256
   const compared = await compareContent(
@@ -62,7 +62,8 @@ export async function runComparator(
     [...direct.map(counterpart), ...second.filter(stillDiffers)]
   )
   const unverified = first.map(({ path }) => clipText(`${path}: what "through" does not print`))
-  return joined(compared, { ...listOf([...failures]), unverified })
+  const remainders = remaindersOf([baseline, other], isCompared, first)
+  return { ...joined(compared, { ...listOf([...failures]), unverified }), ...(remainders.length > 0 && { remainders }) }
 }
 
 async function compareContent(

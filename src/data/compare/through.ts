@@ -57,6 +57,7 @@ async function printAll(
   files: readonly ComparedFile[],
   commandOf: (path: string) => string
 ): Promise<readonly Printed[]> {
+  if (files.length === 0) return []
   const lines = files.map(
     ({ path }, i) => `print_file ${i} ${quoted(commandOf(path).replaceAll('{}', '"$1"'))} ${quoted(path)}\n`
   )

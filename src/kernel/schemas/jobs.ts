@@ -57,7 +57,21 @@ const difference = optional(
   })
 )
 
+const differenceKinds = optional(
+  list(
+    object({
+      glob: text,
+      name: text,
+      sightings: list(object({ suspects: list(text), size: number, rule: optional(opaque) })),
+      isRepeat: flag,
+      missing: optional(oneOf('ffmpeg', 'tables')),
+      files: optional(list(text))
+    })
+  )
+)
+
 const comparisonSettings = {
+  check: optional(list(text)),
   tolerance: optional(number),
   compare: optional(opaque),
   determinism: optional(oneOf('bitwise', 'class', 'fuzzy'))
@@ -133,17 +147,10 @@ const job = object({
   nondeterministic: optional(object({ chunk: number, isReplaced: flag })),
   ignoresMetadata: flag,
   differences: optional(list(object({ chunk: number, machines: list(text), first: difference, largest: difference }))),
-  differenceKinds: optional(
-    list(
-      object({
-        glob: text,
-        name: text,
-        sightings: list(object({ suspects: list(text), size: number, rule: optional(opaque) })),
-        isRepeat: flag,
-        missing: optional(oneOf('ffmpeg', 'tables'))
-      })
-    )
-  ),
+  differenceKinds,
+  toleratedKinds: differenceKinds,
+  unmatchedChecks: optional(list(text)),
+  blindRule: optional(object({ glob: text, example: list(number), chunks: number })),
   largestAccepted: optional(
     object({ file: text, place: text, expected: text, actual: text, size: number, psnr: optional(number) })
   ),
@@ -332,6 +339,8 @@ const chunk = object({
   leftOutShare: optional(number),
   verdicts: optional(dictionary(oneOf('yes', 'no', 'failed', 'near', 'uncertain', 'stderr'))),
   differences: optional(dictionary(text)),
+  tolerated: optional(dictionary(number)),
+  hasNewTolerance: flag,
   coverage: optional(oneOf('compared', 'trusted', 'proven', 'unverified')),
   excluded: peers,
   unable: hosts,

@@ -12,8 +12,9 @@ export class WarningFilter {
   readonly #commands = new Set<string>()
 
   /** Those on which the owner can still act. The others contain counts that change until the end. */
-  urgent({ warnings = [], verification: { suspect, differences }, reuse }: JobView): readonly string[] {
-    const areAllUrgent = suspect || differences !== undefined || reuse?.chunks !== undefined
+  urgent({ warnings = [], verification, reuse }: JobView): readonly string[] {
+    const { suspect, differences, unmatchedChecks, blindChunks } = verification
+    const areAllUrgent = suspect || (differences ?? unmatchedChecks ?? blindChunks ?? reuse?.chunks) !== undefined
     return warnings.filter(text => {
       if (!areAllUrgent && !URGENT.some(start => text.startsWith(start))) return false
       const [command] = /nightshift job update .*/.exec(text) ?? []

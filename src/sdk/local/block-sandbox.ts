@@ -87,7 +87,7 @@ const IO_DIRECTORIES: Readonly<Record<BlockKind, { input: Task['input']['directo
 /** @throws NS_E_PLATFORM and others where this machine cannot run the block */
 export async function openBlockSandbox(
   frontend: Frontend,
-  blockDir: BlockDirectory,
+  blockDir: Omit<BlockDirectory, 'dir'> & Pick<RunnerOptions, 'dir'>,
   { allowWasm, timeoutS, memoryMiB, allowProcessIsolation, images }: SandboxOptions
 ): Promise<BlockSandbox> {
   const { block } = blockDir
@@ -124,7 +124,7 @@ export async function openBlockSandbox(
   return { run, through: runner.through, close: runner.close }
 }
 
-async function noteShebang(frontend: Frontend, { block, open }: BlockDirectory): Promise<void> {
+async function noteShebang(frontend: Frontend, { block, open }: Omit<BlockDirectory, 'dir'>): Promise<void> {
   const script = block.files.find(({ path }) => path === block.manifest.entrypoint)
   for await (const head of script === undefined ? [] : open(script)) {
     const text = ignoredShebang(block.manifest.entrypoint, Buffer.from(head).toString())

@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { sandboxFile } from '../../data/blocks/block-directory.ts'
 import { likelyCause } from '../../data/blocks/nondeterminism.ts'
+import { unmatchedGlobs } from '../../data/compare/globs.ts'
 import { check, compare, type ResultCheckerOutcome, type RunChecker } from '../../data/blocks/result-checker.ts'
 import { CHECKER_EXIT, isWarmApp, type Manifest, resultCheckerOf, usesBuiltinComparator } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
@@ -25,8 +26,9 @@ import {
   type RunsToCompare,
   tightenedRules
 } from './propose-rules.ts'
-import { compareRulesOf } from '../../model/job-comparison.ts'
+import { checkedFilesOf, compareRulesOf } from '../../model/job-comparison.ts'
 import { type CompareRules, relativeSize } from '../../model/comparison.ts'
+import { EXACT_RULES } from '../../model/proposed-rules.ts'
 import type { MachineVariant } from './machine-variants.ts'
 import { describeDifference } from '../../model/difference-text.ts'
 
@@ -45,7 +47,7 @@ interface RepeatedRuns {
 }
 
 /** Delay before the last run, so that timestamps with one-second resolution differ between runs. */
-const CLOCK_TICK_MS = 1100
+export const CLOCK_TICK_MS = 1100
 
 /**
  * Runs a block `times` times on the same input and checks its declared determinism: identical bytes for `bitwise` and
@@ -119,21 +121,28 @@ async function compareByContent(
   repeats: readonly KeptRun[]
 ): Promise<Omit<RepeatedRuns, 'first'>> {
   const { manifest, baseline, others } = runs
+  const globs = checkedFilesOf({ app: { manifest }, config: {} })
+  const unmatched = unmatchedGlobs(globs ?? [], baseline.files)
+  if (unmatched.length > 0) return { problems: [`no result file matches ${unmatched.join(', ')} of "check"`] }
   if (others.every(other => haveSameBytes(baseline, other))) return { problems: [] }
   const differences = await declaredDifferences(runs)
   const bySize = differences.toSorted((a, b) => relativeSize(a) - relativeSize(b) || 0)
   const described = [...new Map(bySize.map(it => [it.file, describeDifference(it)])).values()].slice(0, MAX_PROBLEMS)
-  const isRepeatable = repeats.every(other => haveSameBytes(baseline, other))
+  const isRepeatable =
+    globs === undefined
+      ? repeats.every(other => haveSameBytes(baseline, other))
+      : (await declaredDifferences({ ...runs, others: repeats })).length === 0
   const isFuzzy = usesBuiltinComparator(manifest)
+  if (!isFuzzy && globs !== undefined && differences.length === 0) return { problems: [] }
   const isAccepted = isFuzzy && differences.length === 0
   const accepting = isAccepted ? compareRulesOf(manifest) : await acceptingRules(runs)
   // equal content needs no tolerance
   const isSameContent = !isFuzzy && differences.length === 0
-  const rules = isSameContent ? { '*': { tolerance: 0 } } : accepting && (await tightenedRules(runs, accepting))
+  const rules = isSameContent ? EXACT_RULES : accepting && (await tightenedRules(runs, accepting))
   if (isAccepted) return { problems: [], tighter: rules === accepting ? undefined : rules }
   const byClass = isRepeatable ? ({ determinism: 'class' } as const) : undefined
   const proposal: Proposal | undefined = rules === undefined ? byClass : { determinism: 'fuzzy', compare: rules }
-  if (isFuzzy) return { problems: described, proposal }
+  if (isFuzzy || (globs !== undefined && !isRepeatable)) return { problems: described, proposal }
   if (!isRepeatable) return { problems: await differencesOf([baseline, ...repeats]), proposal }
   return {
     problems: [],
@@ -142,7 +151,7 @@ async function compareByContent(
   }
 }
 
-async function withHashes(dir: string, files: SandboxResult['files']): Promise<KeptRun['files']> {
+export async function withHashes(dir: string, files: SandboxResult['files']): Promise<KeptRun['files']> {
   const all: KeptRun['files'][number][] = []
   // Sequential: each hash takes a file descriptor and 2 MiB, and an app may write 100,000 files.
   for (const file of files) all.push({ ...file, sha256: await fileSha256(pathIn(dir, file)) })

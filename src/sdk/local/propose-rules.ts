@@ -1,13 +1,18 @@
+import { narrowGlob } from '../../data/compare/globs.ts'
 import { ruleFinder } from '../../data/compare/rules.ts'
-import { compareRulesOf } from '../../model/job-comparison.ts'
+import { checkedFilesOf, compareRulesOf } from '../../model/job-comparison.ts'
 import { type Manifest, usesBuiltinComparator } from '../../model/block.ts'
 import { type CompareRules, DEFAULT_TOLERANCE, type Difference } from '../../model/comparison.ts'
 import {
+  dropsLines,
+  escapeGlob,
+  EXACT_RULES,
   globOf,
   isNamedLikeLog,
   proposedRule,
   ruleForNoise,
   widened,
+  withoutNeedlessRounding,
   withProposedRules
 } from '../../model/proposed-rules.ts'
 import type { KeptRun, RunComparer } from './compare-runs.ts'
@@ -36,28 +41,32 @@ export async function declaredDifferences(runs: RunsToCompare): Promise<readonly
 }
 
 async function differencesUnder(
-  { compare, baseline, others }: RunsToCompare,
+  { manifest, compare, baseline, others }: RunsToCompare,
   rules: CompareRules,
   tolerance?: number
 ): Promise<readonly Difference[]> {
   const differences: Difference[] = []
-  for (const other of others) differences.push(...(await compare({ rules, tolerance }, baseline, other)).largest)
+  const settings = { rules, tolerance, check: checkedFilesOf({ app: { manifest }, config: {} }) }
+  for (const other of others) differences.push(...(await compare(settings, baseline, other)).largest)
   return differences
 }
 
 /** A command comes first, and only its output shows the noise. The last round confirms the rules. */
-const MAX_ROUNDS = 4
+const MAX_ROUNDS = 5
 
 /** The manifest's rules, with those that accept the runs. Undefined if some difference needs too much. */
 export async function acceptingRules(runs: RunsToCompare): Promise<CompareRules | undefined> {
-  const propose: typeof proposedRule = difference =>
-    isNamedLikeLog(difference.file) && runs.baseline.files.length > 1
-      ? { glob: globByName(difference.file), rule: { ignore: true } }
-      : proposedRule(difference)
-  let rules = compareRulesOf(runs.manifest)
+  const paths = runs.baseline.files.map(({ path }) => path)
+  const propose: typeof proposedRule = difference => {
+    if (isNamedLikeLog(difference.file) && paths.length > 1)
+      return { glob: globByName(difference.file), rule: { ignore: true } }
+    const proposed = proposedRule(difference)
+    return proposed && dropsLines(difference) ? { ...proposed, glob: narrowGlob(difference.file, paths) } : proposed
+  }
+  let rules = usesBuiltinComparator(runs.manifest) ? compareRulesOf(runs.manifest) : EXACT_RULES
   for (let round = 0; round < MAX_ROUNDS; round++) {
     const differences = await differencesUnder(runs, rules)
-    if (differences.length === 0) return rules
+    if (differences.length === 0) return withoutNeedlessRounding(rules)
     const widenedRules = withProposedRules(rules, differences, propose)
     if (widenedRules === undefined || JSON.stringify(widenedRules) === JSON.stringify(rules)) break
     rules = widenedRules
@@ -67,7 +76,7 @@ export async function acceptingRules(runs: RunsToCompare): Promise<CompareRules 
 
 /** A number in a name is probably that of the chunk. */
 function globByName(file: string): string {
-  return file.replaceAll(/[*?[{\\]/g, '\\$&').replaceAll(/\d+(?=.*\.)/g, '*')
+  return escapeGlob(file).replaceAll(/\d+(?=.*\.)/g, '*')
 }
 
 /** A limit is worth stating if it is this much tighter than the default. */
@@ -79,7 +88,7 @@ export async function tightenedRules(runs: RunsToCompare, rules: CompareRules): 
   const exact = { relative: 0, absolute: 0 }
   const measuring = Object.entries({ '*': {}, ...rules } as CompareRules).map(([glob, rule]) => [
     glob,
-    { ...rule, ...exact }
+    { ...rule, ...exact, rounding: true }
   ])
   let measured: CompareRules = {}
   const noisy = new Set<string>()

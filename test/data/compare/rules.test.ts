@@ -2,6 +2,9 @@ import { gzipSync } from 'node:zlib'
 import { describe, expect, it } from 'vitest'
 import { ruleFinder } from '../../../src/data/compare/rules.ts'
 import type { CompareRule } from '../../../src/model/comparison.ts'
+import { narrowGlob } from '../../../src/data/compare/globs.ts'
+import { compareRulesOf } from '../../../src/model/job-comparison.ts'
+import type { Manifest } from '../../../src/model/block.ts'
 import { isNamedLikeLog, globOf, proposedRule, withProposedRules } from '../../../src/model/proposed-rules.ts'
 import { compare } from './compare.ts'
 
@@ -114,7 +117,7 @@ describe('a proposed rule', () => {
   it('gives each residual an absolute tolerance, and loosens nothing else', async () => {
     const { largest } = await compare('0/r7.json', result(1.78e-15, 3e-14), result(1.44e-15, 0))
     expect(largest).toMatchObject([{ severity: 'near' }])
-    const rule = { columns: { residual: { absolute: 1e-13 }, error: { absolute: 1e-12 } } }
+    const rule = { columns: { residual: { absolute: 1e-13 }, error: { absolute: 1e-12 } }, rounding: true }
     expect(proposedRule(largest[0]!)).toEqual({ glob: '*.json', rule })
     const others = async (last: number) =>
       (await compare('1/r8.json', result(9e-15, 1e-13), result(2e-15, 2e-14, last), undefined, { '*.json': rule }))
@@ -125,7 +128,7 @@ describe('a proposed rule', () => {
 
   it('is the default rule for rounding in a job that demands equal bytes', async () => {
     const { largest } = await compare('a.csv', '1.0000001\n', '1.0000003\n', 0)
-    expect(withProposedRules({}, largest)).toEqual({ '*.csv': {} })
+    expect(withProposedRules({}, largest)).toEqual({ '*.csv': { rounding: true } })
   })
 
   it.each([
@@ -144,7 +147,8 @@ describe('a proposed rule', () => {
     const { largest } = await compare('a.txt', '# 1 May\nx: 1.5\nr: 1.1e-15\n', '# 2 May\nx: 1.5\nr: 2.2e-15\n')
     expect(proposedRule(largest[0]!)?.rule).toEqual({
       through: "grep -av '^#' {}",
-      columns: { r: { absolute: 1e-13 } }
+      columns: { r: { absolute: 1e-13 } },
+      rounding: true
     })
   })
 
@@ -161,4 +165,37 @@ it('proposes to ignore logs, but no result with "log" in its name', () => {
   const logs = ['run.log', 'run.log.1', 'log.txt', 'logs/a.txt', 'out/run_log.txt', 'timings.json', '/dev/stderr']
   const results = ['log_returns.csv', 'log2fc.tsv', 'catalog.txt', 'log-likelihood.txt', 'timing_model.par']
   expect([...logs, ...results].filter(isNamedLikeLog)).toEqual(logs)
+})
+
+it.each([
+  ['meta.csv', ['series.csv'], [], 'meta.csv'],
+  ['run7_meta.csv', ['run7_series.csv'], [], '*_meta.csv'],
+  ['meta_rome.csv', ['series_rome.csv'], ['in/rome.txt'], 'meta_*.csv'],
+  ['meta/rome.csv', ['data/rome.csv'], ['rome'], 'meta/*.csv'],
+  ['genes/a.phy.iqtree', ['genes/a.phy.log'], ['genes/a.phy'], '*.iqtree'],
+  ['rome_out', [], ['rome'], '*_out']
+])('selects the likes of %s, and none of %s', (file, others, inputs, glob) => {
+  expect(narrowGlob(file, others, inputs)).toBe(glob)
+})
+
+it('allows rounding only in the files that have it', async () => {
+  const rules = { '*': { tolerance: 0 }, '*.csv': { rounding: true } }
+  const largestIn = async (name: string) =>
+    (await compare(name, '1.0000001\n', '1.0000003\n', undefined, rules)).largest
+  expect([(await largestIn('a.csv')).length, (await largestIn('a.txt')).length]).toEqual([0, 1])
+})
+
+describe('a nearly constant column', () => {
+  const norms = (drift: number, changed = -1): string =>
+    lines(20, i => `${i === changed ? 1.00001 : 1 + drift * (i + 1)}`)
+
+  it('accepts rounding that is as large as its spread, and no change', async () => {
+    expect((await compare('a.txt', norms(-1.4e-14), norms(8.6e-15))).largest).toEqual([])
+    expect((await compare('a.txt', norms(-1.4e-14), norms(8.6e-15, 7))).largest).toHaveLength(1)
+  })
+
+  it('keeps the tolerance that a manifest states', () => {
+    const rules = { '*': { tolerance: 0.0001 } }
+    expect(compareRulesOf({ determinism: 'fuzzy', compare: rules } as Manifest)).toEqual(rules)
+  })
 })

@@ -45,6 +45,7 @@ export class Lab {
   readonly #installation: string
   readonly #images = new Set<string>()
   #runs = 0
+  #lastDirectory = ''
 
   private constructor(pool: VolunteerPool, installation: string) {
     this.pool = pool
@@ -62,6 +63,18 @@ export class Lab {
     const command = `nightshift map --image localhost/${program.image}:1 --trust open ${options} ${program.line}`
     const { code, stderr } = await this.pool.machines.run(command, { cwd: await this.prepare(program) })
     return { code, stderr, ...(await this.lastJob()) }
+  }
+
+  /** Runs `map --test` on a program's line. */
+  async test(program: Omit<Program, 'forgery'>): Promise<{ code: number | null; stderr: string; line: string }> {
+    const command = `nightshift map --image localhost/${program.image}:1 --trust open --test ${program.line}`
+    const { code, stdout, stderr } = await this.pool.machines.run(command, { cwd: await this.prepare(program) })
+    return { code, stderr, line: stdout.trim() }
+  }
+
+  /** The directory in which the last program ran. */
+  get lastDirectory(): string {
+    return this.#lastDirectory
   }
 
   /** Runs it while the first volunteer changes each of its results. */
@@ -98,7 +111,7 @@ export class Lab {
   /** Makes a new directory with a program's input, and returns its name. */
   async prepare({ name, image }: Pick<Program, 'name' | 'image'>): Promise<string> {
     const { machines } = this.pool
-    const cwd = `${name}-${++this.#runs}`
+    const cwd = (this.#lastDirectory = `${name}-${++this.#runs}`)
     await this.#import(image)
     await cp(join(import.meta.dirname, 'inputs', name), machines.path('given', name), { recursive: true })
     const setUp = `cp ../given/${name}/* .; [ ! -e setup.sh ] || IMAGE=localhost/${image}:1 bash setup.sh`

@@ -128,3 +128,89 @@ export const PROGRAMS: readonly Program[] = [
 
 /** These share a small image. */
 export const IN_CI = ['povray', 'hmmer', 'minimap2']
+
+/** A program whose user starts with `map --test`. */
+export interface TestedProgram extends Program {
+  /** options of the line that the test prints, which nobody wrote */
+  readonly finds?: RegExp
+}
+
+/** Lines that cannot repeat, with the difference that the test must show. */
+export const UNREPEATABLE: readonly (Omit<Program, 'forgery'> & { readonly shows: RegExp })[] = [
+  {
+    name: 'ecm',
+    image: 'solvers',
+    line: "--ok-codes 0,14 'numbers/*.txt' -- 'ecm -c 20 -one 50000 < {} > {.}.out'",
+    shows: /sigma=/
+  },
+  { name: 'mrbayes', image: 'solvers', line: "'gene?.nex' -- mb {}", shows: /\[ID: \d+\]/ }
+]
+
+export const TESTED_PROGRAMS: readonly TestedProgram[] = [
+  {
+    name: 'ecm',
+    image: 'solvers',
+    line: "--ok-codes 0,14 'numbers/*.txt' -- 'ecm -q -sigma 1:7 50000 < {} > {.}.out'",
+    // the factor is hidden, or one is invented
+    forgery: 'for file in numbers/*.out; do echo 1 >$file; done'
+  },
+  {
+    name: 'cadical',
+    image: 'solvers',
+    line: "--ok-codes 10,20 'cubes/*.cnf' -- 'cadical -q {} > {.}.sol'",
+    // the answer is reversed
+    forgery: "sed -i 's/^s SAT/s UNSAT/;t;s/^s UNSAT/s SAT/' cubes/*.sol"
+  },
+  {
+    name: 'iqtree',
+    image: 'solvers',
+    line: "'genes/*.phy' -- iqtree2 -s {} -m GTR+G -seed 1",
+    // the log-likelihood rises by less than the default tolerance
+    forgery: `for file in genes/*.iqtree; do awk '/^Log-likelihood of the tree/ { $5 = sprintf("%.4f", $5 + 0.05) } 1' $file >/tmp/t; cp /tmp/t $file; done`,
+    finds: /--check '\*\.treefile'.* --determinism bitwise/
+  },
+  {
+    name: 'ngspice',
+    image: 'solvers',
+    line: "'mc/*.cir' -- ngspice -b -r {.}.raw -o {.}.log {}",
+    // one value is another
+    forgery: 'for file in mc/*.raw; do printf 12345678 | dd of=$file bs=1 seek=9000 conv=notrunc; done',
+    finds: /--check '\*\.raw'.*Binary:/
+  },
+  {
+    name: 'gromacs',
+    image: 'dynamics',
+    line: "'runs/*.tpr' -- gmx mdrun -deffnm {.} -nt 1",
+    // an atom moves
+    forgery: "sed -i '3s/^\\(.\\{23\\}\\)./\\19/' runs/*.gro",
+    finds: /--check '\*\.gro' --check '\*\.xtc'/
+  },
+  {
+    name: 'lammps',
+    image: 'dynamics',
+    line: '--grid T=1.0,1.5,2.0,2.5 -- lmp -in in.melt -var T {T} -log melt{#}.log',
+    // an atom is missing from the last frame
+    forgery: "sed -i '$d' ./*.lammpstrj"
+  },
+  {
+    name: 'mrbayes',
+    image: 'solvers',
+    line: "--compare-through 'gene*=grep -av ID: {}' 'gene?.nex' -- mb {}",
+    // a sample is missing from the chain
+    forgery: "sed -i '$d' ./*.nex.p"
+  },
+  {
+    name: 'xtb',
+    image: 'solvers',
+    line: "'mol?.xyz' -- xtb {} --opt --namespace {.}",
+    // the energy is 1 hartree lower
+    forgery: "sed -i '2s/energy: -/energy: -1/' ./*.xtbopt.xyz"
+  },
+  {
+    name: 'calculix',
+    image: 'solvers',
+    line: "'beam?.inp' -- ccx -i {.}",
+    // the tip bends the other way
+    forgery: "sed -i '$s/E-/E+/g' ./*.dat"
+  }
+]

@@ -12,6 +12,8 @@ import { sharedAddressAmong } from '../../../src/coordinator/reports/shared-addr
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const NEXT = 'j-bbbbbbbbbbbbbbbb'
 const FUZZY = { determinism: 'fuzzy' } as const
+const ROUNDING = { '*': { tolerance: 0 }, '*.bin': { rounding: true } }
+const ROUNDING_OPTION = `--compare '${JSON.stringify(ROUNDING)}'`
 const ofKind = (kind: string): WorkerBehaviour => ({ taskMs: 100, slots: 1, bits: kind, numericClass: kind })
 const MIXED = { a: ofKind('new'), b: ofKind('new'), c: ofKind('old'), d: ofKind('older') }
 const CONTAINER = { platform: 'docker' } as const
@@ -64,9 +66,9 @@ describe('machines whose bytes differ', () => {
     net.run(600_000, () => record.excluded?.length === 2)
     expect(Object.keys(MIXED).map(codes)).toEqual([[], [], ['RESULTS_DIFFER'], ['RESULTS_DIFFER']])
     expect(view().verification.differences?.[0]?.largest).toMatchObject({ expected: '1', actual: '1.000001' })
-    expect(view().warnings).toContainEqual(expect.stringMatching(/job update \S+ --determinism fuzzy$/))
+    expect(view().warnings).toContainEqual(expect.stringContaining(`job update ${ID} ${ROUNDING_OPTION}`))
     const { task } = findJob(net.coordinator, ID)
-    net.onCoordinator({ kind: 'update', jobId: ID, update: { settings: FUZZY, task: task?.ref } })
+    net.onCoordinator({ kind: 'update', jobId: ID, update: { settings: { compare: ROUNDING }, task: task?.ref } })
     expect(codes('c')).toEqual([])
     net.run(600_000)
     expect(view()).toMatchObject({ state: 'COMPLETED', strikes: 0, warnings: [] })
@@ -79,7 +81,7 @@ describe('machines whose bytes differ', () => {
     const { finish } = pool({ c: MIXED.c, d: MIXED.d })
     const { strikes, warnings } = finish(jobOf(), 20)
     expect(strikes).toBe(0)
-    expect(warnings.join()).toContain('--determinism fuzzy')
+    expect(warnings.join()).toContain(ROUNDING_OPTION)
   })
 
   it('stay away from the next job of that version, but not from one with other rules', () => {
@@ -215,7 +217,7 @@ describe('advice to loosen a check', () => {
 
   it('covers what several hosts show, and not the larger difference of one forger', () => {
     const { finish } = pool({ ...MIXED, x: { ...ofKind('invented'), lies: true } }, ['docker', 'host'])
-    expect(finish(jobOf(CONTAINER), 60).warnings).toContainEqual(expect.stringMatching(/add: --determinism fuzzy$/))
+    expect(finish(jobOf(CONTAINER), 60).warnings).toContainEqual(expect.stringContaining(`add: ${ROUNDING_OPTION}`))
   })
 })
 

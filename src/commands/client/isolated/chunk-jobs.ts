@@ -1,5 +1,4 @@
 import { randomBytes } from 'node:crypto'
-import { dirname } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { createSemaphore, mapLimited } from '../../../util/limits/semaphore.ts'
 import { requestWithReconnect, type ReconnectOptions, followLogs } from '../../../sdk/client/follow.ts'
@@ -7,7 +6,6 @@ import type { JobClient } from '../../../sdk/client/jobs-api.ts'
 import { uploadBlock } from '../../../sdk/client/uploads.ts'
 import type { LogLine } from '../../../coordinator/io/job-logs.ts'
 import type { MachineView } from '../../../coordinator/reports/views.ts'
-import { tryStat } from '../../../fs/entries.ts'
 import { asNightshiftError, NightshiftError } from '../../../model/errors.ts'
 import type { FileRef } from '../../../model/files.ts'
 import type { JobView } from '../../../model/job.ts'
@@ -20,13 +18,13 @@ import { allowsUntrustedWorkers } from '../exposure-checks.ts'
 import type { CommandSession } from '../session.ts'
 import type { PlannedTask } from '../tasks.ts'
 import type { FilledCommand, CommandRequest } from '../types.ts'
-import { type CommandChunk, batchIntoChunks, type IsolatedCommand, mapApp, readParts } from './chunks.ts'
+import { type CommandChunk, batchIntoChunks, readParts } from './chunks.ts'
 import { Collector, boundedReason } from './collector.ts'
 import { followChunks, hasHash, type OnChunk } from './follow-chunks.ts'
-import { comparesResults, hasCheckpoints, imageOf, mapManifest } from './manifest.ts'
-import { changedDefaults } from '../../../util/changed-defaults.ts'
+import { comparesResults, hasCheckpoints, imageOf } from './manifest.ts'
+import { isolatedCommand, requestedApp } from './requested-app.ts'
 import { checkRows } from '../../../model/coverage.ts'
-import { COMPARISON_SETTINGS } from '../../../model/job-comparison.ts'
+import { COMPARISON_SETTINGS, unmatchedChecksError } from '../../../model/job-comparison.ts'
 import { WarningFilter } from '../../../sdk/client/warning-filter.ts'
 import { pick } from '../../../util/pick.ts'
 
@@ -39,7 +37,6 @@ const [MIN_CHUNK_MS, MAX_CHUNK_MS] = [1000, 10_000]
 const UNMEASURED_CHUNK_SHARE = 1 / 50
 const CHUNK_TIMEOUT_S = 86_400
 const CONCURRENT_UPLOADS = 4
-const DEFAULT_TRIES = 2
 
 type CountFor = (left: number) => number
 
@@ -57,6 +54,8 @@ export class ChunkJobs<C extends FilledCommand> {
   readonly #following: ReconnectOptions<JobClient>
   readonly #collector: Collector<C>
   readonly #running = new Set<string>()
+  /** the globs of `check` that none of the ended jobs has matched */
+  #unmatched: readonly string[] | undefined
 
   private constructor(client: JobClient, request: CommandRequest<C>, session: CommandSession<C>, cluster: Cluster) {
     this.#request = request
@@ -109,6 +108,7 @@ export class ChunkJobs<C extends FilledCommand> {
       if (left.length === 0) return
       await this.#provideImage()
       await this.#runAll(left)
+      if (this.#unmatched?.length && session.counts.succeeded > 0) throw unmatchedChecksError(this.#unmatched)
     } catch (error) {
       if (session.signal.aborted) await this.#abort()
       else session.stop(error)
@@ -208,7 +208,7 @@ export class ChunkJobs<C extends FilledCommand> {
     onBegin?: () => void
   ): Promise<void> {
     const chunks = batchIntoChunks(
-      tasks.map(task => this.#isolated(task)),
+      tasks.map(task => isolatedCommand(task, this.#session.context.list)),
       countFor
     )
     let next = 0
@@ -235,28 +235,11 @@ export class ChunkJobs<C extends FilledCommand> {
     }
   }
 
-  #isolated({ command, named }: PlannedTask<C>): IsolatedCommand {
-    const { root } = this.#session.context.list
-    const directories = (changedDefaults.createsNamedDirectories ? named : [])
-      .map(({ type, typed }) => (type === 'directory' ? typed : dirname(typed)))
-      .filter(path => path !== root.path && root.contains(path) && tryStat(path)?.isDirectory() === true)
-    return { ...command, directories: [...new Set(directories)].map(path => root.display(path)) }
-  }
-
   /** Uploads missing content and submits the job. Idempotent across reconnects. */
   async #submit({ job: jobId, token }: RecordedJob, name: string, chunks: readonly CommandChunk[]): Promise<void> {
-    const { env = process.env, envNames = [], base = [], tries = DEFAULT_TRIES, ...request } = this.#request
+    const request = this.#request
     const { signal } = this.#session
-    const manifest = mapManifest(request)
-    const names = envNames.map(given => (`BASH_FUNC_${given}%%` in env ? `BASH_FUNC_${given}%%` : given))
-    const app = await mapApp(manifest, chunks, base, {
-      token,
-      tries,
-      okCodes: request.okCodes,
-      timeoutS: request.timeoutS,
-      clock: !allowsUntrustedWorkers(request),
-      env: Object.fromEntries(names.map(variable => [variable, env[variable] ?? '']))
-    })
+    const app = await requestedApp(request, chunks, token)
     const config: Readonly<Record<string, unknown>> = {
       trust: request.trust ?? 'private',
       allowPartial: true,
@@ -284,7 +267,7 @@ export class ChunkJobs<C extends FilledCommand> {
       return await client.jobs.submit({
         jobId,
         name,
-        description: manifest.description,
+        description: app.block.manifest.description,
         app: `sha256:${hash}`,
         partitioner: 'passthrough',
         assembler: 'passthrough',
@@ -324,6 +307,8 @@ export class ChunkJobs<C extends FilledCommand> {
       for (const text of warnings.remaining(end)) events.onNotice?.(text)
       for (const [label, text] of checkRows(end.verification, end.chunks.done)) events.onNotice?.(`${label}: ${text}`)
     }
+    const { unmatchedChecks = [] } = end.verification
+    if (end.chunks.done > 0) this.#unmatched = unmatchedChecks.filter(glob => this.#unmatched?.includes(glob) !== false)
     this.#session.lost = [...this.#session.lost, ...(end.lost ?? [])]
     this.#running.delete(job.job)
     context.journal.noteJob({ over: job.job })

@@ -38,6 +38,7 @@ import { isAuthoritative } from '../attempt-policy.ts'
 import { dropCheckpoint } from '../../checkpoints.ts'
 import { compareContentExactly, ignoreStderr } from '../comparison.ts'
 import { countCoverage } from './coverage.ts'
+import { noteCheckedFiles } from './unchecked.ts'
 import { creditWorker } from './passes.ts'
 import { noteRunnable } from './exclusions.ts'
 import { ignoresFiles } from '../../../model/job-comparison.ts'
@@ -239,6 +240,7 @@ function finalizeChunk(turn: Turn, job: Job, chunk: Chunk): void {
       files
     })
   countCoverage(job, chunk)
+  noteCheckedFiles(job, files)
   noteRunnable(turn, job, chunk)
   setPay(turn, job, chunk)
   for (const attempt of winners) creditWorker(turn, { job, chunk, attempt })

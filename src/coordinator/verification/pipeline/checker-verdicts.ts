@@ -27,12 +27,12 @@ export function canCheckResults(state: CoordinatorState, job: Job): boolean {
 export function nextResultCheck(state: CoordinatorState, job: Job, chunk: Chunk): readonly string[] | undefined {
   if (hasOwnChecker(job)) return nextScriptCheck(job, chunk)
   if (chunk.attempts.length < 2) return undefined
-  if (comparesContent(job)) return groupResults(chunk, true).unchecked
+  if (comparesContent(job)) return groupResults(job, chunk, true).unchecked
   // where bytes must be equal, the comparator tells an honest difference from a forgery
   if (!hasComparator(state) || !isVerifiable(job) || !resultsDiffer(chunk)) return undefined
   const hasBaseline =
     revealedAttempts(chunk).some(isAuthoritative) || !canRunReference(state, job, chunkNumericClass(chunk))
-  return hasBaseline ? groupResults(chunk, false).unchecked : undefined
+  return hasBaseline ? groupResults(job, chunk, false).unchecked : undefined
 }
 
 /** True for apps whose checker validates a single result. */
@@ -62,7 +62,7 @@ export function resultCheckerIsBroken(job: Job, chunk: Chunk): boolean {
 
 /** Each result, with the other value that it was judged equivalent to, if any. */
 export function equalValues(job: Job, chunk: Chunk): readonly (readonly [RevealedAttempt, string | undefined])[] {
-  const heads = hasOwnChecker(job) ? undefined : groupResults(chunk, true).heads
+  const heads = hasOwnChecker(job) ? undefined : groupResults(job, chunk, true).heads
   return revealedAttempts(chunk).map(attempt => {
     const value = heads === undefined ? equalByScript(job, chunk, attempt) : heads.get(attempt.result.value)
     return [attempt, value === attempt.result.value ? undefined : value]

@@ -4,6 +4,7 @@ import { attemptsIn } from '../../attempt.ts'
 import type { Batch, Chunk, Job, JobRecord } from '../../job-state.ts'
 import { isAuthoritative } from '../attempt-policy.ts'
 import { checksEachResult } from './checker-verdicts.ts'
+import { blindChunks } from './unchecked.ts'
 import { setCoverage } from '../../job-counts.ts'
 
 /** Counts a stored result by how it was checked. Call it again when the result gains a supporter. */
@@ -31,14 +32,13 @@ export function countSample({ record }: Job, { draw, passed }: Batch): void {
 const ALPHA = 0.05
 
 /** Undefined before the first result, and for a job that an earlier release ran. */
-export function checkCoverageOf({
-  coverage,
-  samples = [],
-  strikes,
-  nondeterministic
-}: JobRecord): Coverage | undefined {
+export function checkCoverageOf(record: JobRecord): Coverage | undefined {
+  const { coverage, samples = [], strikes, nondeterministic } = record
   if (coverage === undefined) return undefined
+  const blind = Math.min(coverage.compared, blindChunks(record))
   // each worker that was caught had a chance of its own to go unnoticed
-  const bound = nondeterministic === undefined ? maxUndetected(samples, ALPHA / (1 + strikes)) : Infinity
-  return { ...coverage, maxWrong: coverage.unverified + Math.min(coverage.proven, bound) }
+  const bound = nondeterministic === undefined && blind === 0 ? maxUndetected(samples, ALPHA / (1 + strikes)) : Infinity
+  const unverified = coverage.unverified + blind
+  const maxWrong = unverified + Math.min(coverage.proven, bound)
+  return { ...coverage, compared: coverage.compared - blind, unverified, maxWrong }
 }

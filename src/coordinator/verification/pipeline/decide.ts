@@ -56,6 +56,7 @@ import {
 } from '../collusion/votes.ts'
 import { attemptPolicy, isAuthoritative } from '../attempt-policy.ts'
 import { type Excuse, excuseFor, wasKilled } from './honest-differences.ts'
+import { tieBreak } from './tie-break.ts'
 
 /** The next step for a chunk. `decideChunk` finds it and changes nothing; `applyPlan` carries it out. */
 export type Plan =
@@ -305,6 +306,8 @@ export function decideAuditedResult(
 function acceptValue(state: CoordinatorState, job: Job, chunk: Chunk, value: string, now: number): Plan {
   if (needsTrustedCrash(state, job, chunk, value))
     return chunk.audit === 'trusted' ? { kind: 'wait', for: 'run' } : { kind: 'run-reference' }
+  const further = tieBreak(state, job, chunk, value)
+  if (further !== undefined) return further
   const compared = attemptsIn(chunk, 'REVEALED')
   const reference = referenceResult(state, chunk)
   const repeat = reference === undefined ? undefined : repeatOf(chunk, reference)

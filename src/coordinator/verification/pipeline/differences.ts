@@ -1,24 +1,35 @@
+import { partOfAll } from '../../../data/compare/findings.ts'
 import type { Verdict } from '../../../model/block.ts'
-import { commandFileName, isWrittenByCommand, runsCommands, STDERR } from '../../../model/command-results.ts'
-import { type Comparison, type Difference, type Dispute, largerAccepted } from '../../../model/comparison.ts'
+import { commandFileName, filesBeside, runsCommands, STDERR } from '../../../model/command-results.ts'
+import {
+  type AcceptedDifference,
+  type Comparison,
+  type Difference,
+  type Dispute,
+  largerAccepted
+} from '../../../model/comparison.ts'
 import { describeDifference } from '../../../model/difference-text.ts'
+import { dropsLines } from '../../../model/proposed-rules.ts'
 import { inOneLine } from '../../../protocol/codec.ts'
 import { agreedFiles, holdersOf, hostOf, isReferenceRun, type RevealedAttempt } from '../../attempt.ts'
 import type { AttemptContext, Chunk, Job } from '../../job-state.ts'
 import type { CoordinatorState } from '../../state.ts'
 import type { Turn } from '../../turn.ts'
 import { isAuthoritative } from '../attempt-policy.ts'
-import { type ComparedPair, withSightings } from './advice.ts'
+import { globOfFile, METADATA, partsOf } from './advice.ts'
+import { noteRemainder } from './unchecked.ts'
 import { wasKilled } from './honest-differences.ts'
 import { verdictKey } from './result-groups.ts'
-import { LINE_FILTERS } from '../../../model/through-commands.ts'
+import { type ComparedPair, confirmedSightings, withSightings } from './sightings.ts'
 
 // What the built-in comparator found, kept for the job's owner and for the worker whose result is rejected.
 
 /** These lists are part of records that are rewritten often. */
 const MAX_LISTED_DISPUTES = 10
 const MAX_CHUNK_DIFFERENCES = 8
-const MAX_UNVERIFIED_PARTS = 3
+const MAX_UNVERIFIED_PARTS = 16
+/** The noise of honest machines varies this much between chunks. */
+const NOISE_MARGIN = 10
 
 /** Softens a verdict where the comparator's view of two files proves nothing about a worker. */
 export function verdictFor(
@@ -32,7 +43,7 @@ export function verdictFor(
   const inResults = largest.filter(({ file }) => displayName(job, file) !== STDERR)
   if (inResults.length === 0) return 'stderr'
   // a date in a comment or header may change more slowly than the coordinator repeats its run
-  const [decisive] = inResults.filter(({ format = '' }) => !Object.hasOwn(LINE_FILTERS, format))
+  const [decisive] = inResults.filter(difference => !dropsLines(difference))
   if (decisive === undefined) return 'near'
   // an untrusted baseline may lose the vote, and then the unreadable file is the accepted one
   if (decisive.unreadable !== undefined && !holdersOf(chunk, baseline).some(isAuthoritative)) return 'uncertain'
@@ -47,8 +58,7 @@ export function recordDifference(
   found: Comparison
 ): void {
   const { record } = job
-  const all = found.largest.map(difference => displayed(job, difference))
-  const [largest] = all
+  const largest = found.largest[0] && displayed(job, found.largest[0])
   if (Object.keys(chunk.differences ?? {}).length < MAX_CHUNK_DIFFERENCES)
     chunk.differences = { ...chunk.differences, [verdictKey(values)]: describeDifference(largest) }
   const holders = values.map(value => holdersOf(chunk, value))
@@ -59,8 +69,12 @@ export function recordDifference(
   const dispute: Dispute = { chunk: chunk.index, machines, ...(largest === undefined ? {} : { first, largest }) }
   record.differences = [...(record.differences ?? []), dispute].slice(-MAX_LISTED_DISPUTES)
   // a result that was withdrawn meanwhile has no host that could be suspected
-  if (holders.every(attempts => attempts.length > 0))
-    record.differenceKinds = withSightings(record.differenceKinds ?? [], all, pairOf(job, holders))
+  if (holders.every(attempts => attempts.length > 0)) {
+    const filesOf = siblingFinder(job, holders)
+    const parts = found.largest.flatMap(difference => partsOf(displayed(job, difference), filesOf(difference.file)))
+    const seen = parts.length === 0 ? [METADATA] : parts
+    record.differenceKinds = withSightings(record.differenceKinds ?? [], seen, pairOf(holders))
+  }
   turn.saveJob(job)
 }
 
@@ -70,30 +84,65 @@ function workerBehind(chunk: Chunk, value: string): string {
   return attempt?.worker ?? ''
 }
 
-function pairOf(job: Job, holders: readonly (readonly RevealedAttempt[])[]): ComparedPair {
+function pairOf(holders: readonly (readonly RevealedAttempt[])[]): ComparedPair {
   const soleHosts = holders.flatMap(attempts => {
     const hosts = new Set(attempts.map(hostOf))
     return hosts.size === 1 && !attempts.some(isAuthoritative) ? [...hosts] : []
   })
-  const isMap = runsCommands(job.record.spec.app.manifest)
-  // a file that only one of the two has is no reason to ignore another
-  const [paths = [], otherPaths = []] = holders.map(attempts => (agreedFiles(attempts) ?? []).map(({ path }) => path))
-  const others = new Set(otherPaths)
   return {
     suspects: [...new Set(soleHosts)].sort(),
-    isRepeat: holders.every(attempts => attempts.some(isReferenceRun)),
-    files: paths.filter(path => others.has(path) && (!isMap || isWrittenByCommand(path)))
+    isRepeat: holders.every(attempts => attempts.some(isReferenceRun))
   }
 }
 
+/** Lists the files that were written with a given one. One that only one result has is no reason to ignore another. */
+function siblingFinder(
+  job: Job,
+  holders: readonly (readonly RevealedAttempt[])[]
+): (path: string) => readonly string[] {
+  const [paths = [], otherPaths = []] = holders.map(attempts => (agreedFiles(attempts) ?? []).map(({ path }) => path))
+  const others = new Set(otherPaths)
+  const common = paths.filter(path => others.has(path))
+  return path => (runsCommands(job.record.spec.app.manifest) ? filesBeside(path, common) : common).map(inOneLine)
+}
+
 /** Two results counted as equal, although their bytes differ. */
-export function recordAgreement(turn: Turn, job: Job, { accepted, unverified = [] }: Comparison): void {
+export function recordAgreement(
+  turn: Turn,
+  job: Job,
+  chunk: Chunk,
+  values: readonly string[],
+  found: Comparison
+): void {
   const { record } = job
-  const largest = largerAccepted(record.largestAccepted, accepted && displayed(job, accepted))
-  if (largest !== undefined) record.largestAccepted = largest
-  const parts = new Set([...(record.unverifiedParts ?? []), ...unverified.map(part => displayName(job, part))])
-  if (parts.size > 0) record.unverifiedParts = [...parts].slice(0, MAX_UNVERIFIED_PARTS)
+  const accepted = found.accepted && displayed(job, found.accepted)
+  if (accepted !== undefined) {
+    record.largestAccepted = largerAccepted(record.largestAccepted, accepted)
+    noteTolerated(job, chunk, values, accepted)
+  }
+  const added = (found.unverified ?? []).map(part => partOfAll(part, file => globOfFile(displayName(job, file))))
+  const parts = [...new Set([...(record.unverifiedParts ?? []), ...added.map(inOneLine)])]
+  if (parts.length > MAX_UNVERIFIED_PARTS) parts.splice(MAX_UNVERIFIED_PARTS, Infinity, 'parts of other files')
+  if (parts.length > 0) record.unverifiedParts = parts
+  for (const { file, sha256 } of found.remainders ?? [])
+    noteRemainder(job, chunk, globOfFile(displayName(job, file)), sha256)
   turn.saveJob(job)
+}
+
+/** A forger can hide in a tolerance, so it is relied on only as far as honest machines have needed it. */
+function noteTolerated(
+  { record }: Job,
+  chunk: Chunk,
+  values: readonly string[],
+  { file, size }: AcceptedDifference
+): void {
+  const glob = globOfFile(file)
+  const holders = values.map(value => holdersOf(chunk, value))
+  if (holders.every(attempts => attempts.length > 0))
+    record.toleratedKinds = withSightings(record.toleratedKinds ?? [], [{ glob, name: '', size }], pairOf(holders))
+  const [known] = record.toleratedKinds?.filter(kind => kind.glob === glob).flatMap(confirmedSightings) ?? []
+  chunk.tolerated = { ...chunk.tolerated, [verdictKey(values)]: size }
+  if (size > NOISE_MARGIN * (known?.size ?? 0)) chunk.hasNewTolerance = true
 }
 
 /** The texts come from untrusted files. */

@@ -75,7 +75,8 @@ export function onResultsChecked(turn: Turn, job: Job, checked: ResultsChecked):
   } else {
     const verdict = comparison === undefined ? answer : verdictFor(job, chunk, values, comparison, answer)
     chunk.verdicts = { ...chunk.verdicts, [verdictKey(values)]: verdict }
-    if (comparison !== undefined && verdict === 'yes' && comparesContent(job)) recordAgreement(turn, job, comparison)
+    if (comparison !== undefined && verdict === 'yes' && comparesContent(job))
+      recordAgreement(turn, job, chunk, values, comparison)
     else if (comparison !== undefined) recordDifference(turn, job, chunk, values, comparison)
     turn.saveChunk(job, chunk)
     if (verdict === 'failed') turn.warn(`${checkerName(job)} gave no answer: ${text}`, about)

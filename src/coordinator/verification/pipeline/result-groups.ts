@@ -1,6 +1,7 @@
+import { sha256Hex } from '#crypto'
 import type { Verdict } from '../../../model/block.ts'
-import { isReferenceRun, revealedAttempts } from '../../attempt.ts'
-import type { Chunk } from '../../job-state.ts'
+import { hostOf, isReferenceRun, revealedAttempts } from '../../attempt.ts'
+import type { Chunk, Job } from '../../job-state.ts'
 import { isAuthoritative } from '../attempt-policy.ts'
 
 export function verdictKey(values: readonly string[]): string {
@@ -21,10 +22,10 @@ interface ResultGroups {
 
 /**
  * Groups results for a vote. "Close" is not transitive, so each result is compared with the head of its group, and
- * with the leading one: a trusted result, or else the head of the largest group.
+ * with the leading one: a trusted result, or else the best supported one of the largest group.
  * @param mergesEqual false if only equal bytes agree, and comparisons merely explain a difference
  */
-export function groupResults(chunk: Chunk, mergesEqual: boolean): ResultGroups {
+export function groupResults(job: Job, chunk: Chunk, mergesEqual: boolean): ResultGroups {
   const attempts = revealedAttempts(chunk)
   const trusted = attempts.find(isReferenceRun) ?? attempts.find(isAuthoritative)
   const heads = new Map<string, string>()
@@ -42,7 +43,14 @@ export function groupResults(chunk: Chunk, mergesEqual: boolean): ResultGroups {
     heads.set(value, head)
     sizes.set(head, (sizes.get(head) ?? 0) + 1)
   }
-  const leader = trusted?.result.value ?? largestFirst()[0] ?? ''
+  const members = [...heads].flatMap(([value, head]) => (head === largestFirst()[0] ? value : []))
+  // Which of them agree exactly matters only once a tolerance was used.
+  const pairs = chunk.tolerated === undefined ? [] : members.flatMap((a, i) => members.slice(i + 1).map(b => [a, b]))
+  const unchecked = trusted === undefined ? pairs.find(pair => verdictOn(chunk, pair) === undefined) : undefined
+  if (unchecked !== undefined) return { heads, unchecked }
+  const leader = trusted?.result.value ?? bestSupported(job, chunk, members)
+  for (const member of members)
+    heads.set(member, chunk.tolerated === undefined && trusted === undefined ? leader : member)
   for (const [value, head] of heads) {
     if (head === leader) continue
     const verdict = verdictOn(chunk, [leader, value])
@@ -50,4 +58,35 @@ export function groupResults(chunk: Chunk, mergesEqual: boolean): ResultGroups {
     if (verdict === 'yes' && mergesEqual) heads.set(value, leader)
   }
   return { heads }
+}
+
+/** The hosts whose results need no tolerance to equal this one. */
+export function exactHosts(chunk: Chunk, value: string): number {
+  const isExact = (other: string): boolean =>
+    other === value || (verdictOn(chunk, [value, other]) === 'yes' && distance(chunk, value, other) === 0)
+  return new Set(revealedAttempts(chunk).flatMap(run => (isExact(run.result.value) ? hostOf(run) : []))).size
+}
+
+function distance(chunk: Chunk, ...values: readonly string[]): number {
+  return verdictOn(chunk, values) === 'yes' ? (chunk.tolerated?.[verdictKey(values)] ?? 0) : 1
+}
+
+/**
+ * Of equivalent values, the one that most hosts gave exactly, or else the one that is closest to the others. A tie is
+ * drawn with the job's secret seed, since a forger can be first.
+ */
+function bestSupported({ record }: Job, chunk: Chunk, values: readonly string[]): string {
+  if (values.length < 2) return values[0] ?? ''
+  const isAllExact = chunk.tolerated === undefined
+  const scored = values.map(value => ({
+    value,
+    exact: isAllExact ? 0 : exactHosts(chunk, value),
+    sameBytes: new Set(revealedAttempts(chunk).flatMap(run => (run.result.value === value ? hostOf(run) : []))).size,
+    apart: isAllExact
+      ? 0
+      : values.reduce((sum, other) => sum + (other === value ? 0 : distance(chunk, value, other)), 0),
+    lot: sha256Hex(record.seed + value)
+  }))
+  scored.sort((a, b) => b.exact - a.exact || b.sameBytes - a.sameBytes || a.apart - b.apart || (a.lot < b.lot ? -1 : 1))
+  return scored[0]?.value ?? ''
 }

@@ -2,6 +2,7 @@ import { CERTAIN, confidenceOf } from '../../../verification/credibility.ts'
 import type { Job, JobRecord } from '../../job-state.ts'
 import { workersOftenDiffer } from './decide.ts'
 import { differenceAdvice } from './advice.ts'
+import { uncheckedWarnings } from './unchecked.ts'
 import { machineNameOf } from './differences.ts'
 import { exclusionTerms, findExclusion } from '../restrictions.ts'
 import { accuserIn, reputationOf } from '../trust.ts'
@@ -29,7 +30,7 @@ export function verificationWarnings(state: CoordinatorState, job: Job, now: num
   return [
     ...determinismWarnings(record),
     record.ignoresMetadata === true ? IGNORES_METADATA : undefined,
-    ignoredStreams(record),
+    ...uncheckedWarnings(record),
     differenceAdvice(record),
     ...(record.struck ?? []).map(({ worker, text }) => `${text}${banNotice(state, job, worker, now)}`),
     ...excluded,
@@ -40,14 +41,6 @@ export function verificationWarnings(state: CoordinatorState, job: Job, now: num
 
 const IGNORES_METADATA =
   'two runs of a chunk differ in times or compression only, so results are compared by their exact content'
-
-function ignoredStreams({ spec }: JobRecord): string | undefined {
-  if (!runsCommands(spec.app.manifest)) return undefined
-  const globs = Object.entries(spec.config.compare ?? {}).flatMap(([glob, { ignore }]) => (ignore === true ? glob : []))
-  const stderr = spec.ignoresStderr === true ? ['standard error, in which two runs on the coordinator differed'] : []
-  const all = [...globs, ...stderr]
-  return all.length === 0 ? undefined : `delivered unverified: ${all.join('; ')}`
-}
 
 function banNotice(state: CoordinatorState, job: Job, worker: string, now: number): string {
   return isBanned(reputationOf(state, worker), now, accuserIn(state, job)) ? '. It is banned' : ''

@@ -8,7 +8,7 @@ import { DialogButton, DialogForm } from '../../parts/dialog.tsx'
 import { SchemaForm, type Values } from '../../parts/schema-form.tsx'
 
 /** Rules are no fields, since a job's warnings give them as commands. */
-const FIELDS: Readonly<Record<Exclude<keyof JobSettings, 'compare' | 'distrust'>, JsonSchema>> = {
+const FIELDS: Readonly<Record<Exclude<keyof JobSettings, 'check' | 'compare' | 'distrust'>, JsonSchema>> = {
   budget: { type: 'string', title: 'Budget', description: 'ByteChips, including what is spent' },
   maxPrice: { type: 'string', title: 'Maximum price per chunk', description: 'ByteChips' },
   taskTimeout: { type: 'number', minimum: 0, title: 'Chunk timeout', description: 'seconds' },

@@ -18,6 +18,8 @@ import {
 /** This many units of the stored precision are always rounding. */
 const ROUNDING_UNITS = 64
 const SPREAD = { minValues: 8, factor: 10 } as const
+/** A spread below this share of a column's magnitude is itself rounding, as in a conserved quantity. */
+const CONSTANT_SPREAD = { double: 1e-9, single: 5e-5 } as const
 const OUTLIER = { minValues: 4, factor: 1000 } as const
 /** A value that is this frequent, and identical in both results, marks missing data. */
 const FILL = { minShare: 0.1, minCount: 3 } as const
@@ -135,6 +137,9 @@ export class ColumnLimits {
     const epsilon = isAssumed && isBeyondCancellation(difference, magnitude) ? this.column.epsilon : this.epsilon
     let limit = Infinity
     if (this.#values >= SPREAD.minValues) limit = DEFAULT_TOLERANCE * Math.max(SPREAD.factor * this.#spread, distance)
+    const isSingle = this.column.fitsSingle || this.column.epsilon >= EPSILON.single
+    const drift = CONSTANT_SPREAD[isSingle ? 'single' : 'double'] * this.median
+    if (this.#spread <= drift) limit = Math.max(limit, drift)
     if (this.#values >= OUTLIER.minValues) {
       // an assumed precision alone does not excuse a number that has doubled
       const floor = isAssumed && difference > magnitude ? this.column.epsilon : epsilon

@@ -186,7 +186,7 @@ class Judge implements NumberSink {
     const { limits, residual } = column
     const [difference, magnitude] = [Math.abs(a - b), Math.min(Math.abs(a), Math.abs(b))]
     const unit = limits.unit(a, b, precision)
-    column.hasFailed ||= !this.#pair.demandsIdentity || difference > usual
+    column.hasFailed ||= !this.#pair.demandsIdentity || column.closeness !== undefined || difference > usual
     const honest = Math.max(allowed, Math.min(usual, Math.max(unit, MAX_UNDERESTIMATE * allowed || Infinity)))
     const isResidual = residual === 'rounding' && !isBeyondCancellation(difference, magnitude)
     const severity = difference <= NEAR_FACTOR * honest || isResidual ? 'near' : 'different'

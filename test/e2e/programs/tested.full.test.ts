@@ -1,0 +1,63 @@
+import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { whyNoNetworks } from '../../support/netns.ts'
+import { UserMachines } from '../../support/user-machines.ts'
+import { FORGER, Lab } from './lab.ts'
+import { TESTED_PROGRAMS, UNREPEATABLE } from './programs.ts'
+
+const hasNetworks = (await whyNoNetworks()) === undefined
+const LONG = { timeout: 1_800_000 }
+
+describe.runIf(hasNetworks && process.arch === 'x64')("other people's programs, after map --test", () => {
+  let machines: UserMachines
+  let lab: Lab
+  beforeAll(async () => {
+    machines = await UserMachines.make()
+    lab = await Lab.start(machines)
+  }, LONG.timeout)
+  afterAll(async () => await machines.close())
+
+  const jobs = async () => (await lab.pool.json<{ jobs: object[] }>('job list')).jobs
+
+  it.for(UNREPEATABLE)('$name is told why it cannot repeat, before any volunteer works', LONG, async program => {
+    const before = await jobs()
+    const { code, line, stderr } = await lab.test(program)
+    expect([code, line], stderr).toEqual([4, ''])
+    expect(/^error .*/m.exec(stderr)?.[0]).toMatch(program.shows)
+    expect(await jobs()).toHaveLength(before.length)
+  })
+
+  it.for(TESTED_PROGRAMS)(
+    '$name is checked and paid after one paste, and its forgery is refused',
+    LONG,
+    async program => {
+      const tested = await lab.test(program)
+      expect(tested.code, tested.stderr).toBe(0)
+      expect(tested.line).toMatch(program.finds ?? /^nightshift map /)
+      const pasted = { ...program, line: tested.line.replace(/^.*? --trust open /, '') }
+      const honest = await lab.run(pasted)
+      expect(honest, honest.stderr).toMatchObject({
+        ...{ code: 0, struck: [], refused: [], paid: lab.pool.names },
+        job: { warnings: [], verification: { suspect: false, coverage: { compared: honest.job.chunks.total } } }
+      })
+      const forged = await lab.runWithForger(pasted)
+      await lab.pool.json(`node pardon ${FORGER}`)
+      expect(forged, forged.stderr).toMatchObject({ code: 0, refused: [FORGER] })
+      expect(forged.paid).not.toContain(FORGER)
+      console.log(
+        `${program.name}: ${honest.job.referenceRuns} reference runs, ${honest.job.executions} in all; ${tested.line}`
+      )
+    }
+  )
+
+  it('delivers no value that a forger has changed within the default tolerance', LONG, async () => {
+    const iqtree = TESTED_PROGRAMS.find(({ name }) => name === 'iqtree')!
+    const options = "--overwrite --check '*.iqtree' --compare-through '*.iqtree=grep -aviE \"date|time\" {}'"
+    const likelihoods = async () =>
+      await machines.output('grep -h "^Log-likelihood of the tree" genes/*.iqtree', { cwd: lab.lastDirectory })
+    await lab.run(iqtree, options)
+    const right = await likelihoods()
+    const { code, stderr, job } = await lab.runWithForger(iqtree, options)
+    expect([code, job.verification.largestAccepted?.file], stderr).toEqual([0, expect.stringContaining('.iqtree')])
+    expect(await likelihoods()).toBe(right)
+  })
+})
