@@ -64,6 +64,7 @@ const JOB_COMMANDS = ['job', 'map', 'example', 'user']
 
 /** Parses a command line, runs its command, and returns the exit code. */
 export async function runCommand(argv: readonly string[]): Promise<number> {
+  process.off('uncaughtExceptionMonitor', explainAddressLimit).on('uncaughtExceptionMonitor', explainAddressLimit)
   let exitCode: number = EXIT.done
   const run: Run =
     action =>
@@ -99,6 +100,17 @@ async function runPreflightChecks(argv: readonly string[]): Promise<void> {
   await rejectWildcardInjection(argv.slice(2))
   await claimStateDirectories()
   await claimTempDirectory()
+}
+
+/** Node's HTTP parser is WebAssembly, for which V8 reserves 10 GiB of addresses. No call of ours gets its error. */
+function explainAddressLimit(error: Error): void {
+  if (process.listenerCount('uncaughtException') > 0 || !String(error).includes('Cannot allocate Wasm memory')) return
+  const remedy = 'raise it with "ulimit -v unlimited", or set NODE_OPTIONS=--disable-wasm-trap-handler'
+  process.exit(
+    printError(
+      new NightshiftError('NS_E_CONFIG', 'the limit on virtual memory (ulimit -v) is too low for Node', { remedy })
+    )
+  )
 }
 
 /** Maps out-of-space errors to NS_E_DISK, so they are not reported as internal errors. */

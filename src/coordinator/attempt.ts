@@ -173,6 +173,13 @@ export function isPaid(attempt: Attempt): boolean {
   return attempt.state === 'SETTLED' || 'isPaid' in attempt
 }
 
+/** While the checks of a longer run are made, a volunteer's machine may well go offline. */
+export const LONG_RUN_MS = 30_000
+
+export function isLongRun({ leasedAt, commitment }: Attempt): boolean {
+  return commitment !== undefined && commitment.at - leasedAt >= LONG_RUN_MS
+}
+
 /** The host of a worker or attempt. Without a host network, each peer is its own host. */
 export function hostOf(
   of: { readonly network?: string } & ({ readonly peer: string } | Pick<Lease, 'worker'>)
@@ -198,6 +205,11 @@ export function holdersOf(chunk: Attempted, value: string): readonly RevealedAtt
 /** Revealed attempts other than checks. All of a chunk's checks were drawn after these reveals. */
 export function firstResults(chunk: Attempted): readonly RevealedAttempt[] {
   return revealedAttempts(chunk).filter(({ isCheck }) => isCheck !== true)
+}
+
+/** Whether this is a newcomer's run that the batched one has checked. It neither supports nor delays that batch. */
+export function precedes(attempt: Attempt, batched: Attempt): boolean {
+  return attempt.ofNewcomer === true && attempt.epoch < batched.epoch && batched.commitment?.batch !== undefined
 }
 
 /** Demotes a chunk's checks to ordinary runs. */

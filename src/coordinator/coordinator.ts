@@ -55,7 +55,7 @@ import {
   onResultsStored,
   reviewWaitingChunks
 } from './verification/pipeline/apply.ts'
-import { onResultsHeld } from './verification/pipeline/awaited-files.ts'
+import { onResultsHeld, prefetchFiles } from './verification/pipeline/awaited-files.ts'
 import { onTaskFailed } from './verification/pipeline/failures.ts'
 import { onPaidRead, readDoubtedChunks } from './verification/pipeline/paid-results.ts'
 import { onReferenceDone, startReferenceRuns } from './verification/pipeline/reference-runs.ts'
@@ -363,6 +363,7 @@ function handleTick(turn: Turn): void {
     assignGuests(turn, job)
     retryOverdueReveals(turn, job)
     reviewWaitingChunks(turn, job)
+    prefetchFiles(turn, job)
     growHolds(turn, job)
     // even if a free-of-charge worker has capacity, as it may be ineligible for the pending chunks
     reclaimFunds(turn, job)

@@ -180,6 +180,8 @@ export interface Batch {
   readonly draw: Draw
   /** epoch by chunk */
   readonly members: Map<number, number>
+  /** none of its results needs an audit */
+  isExempt: boolean
   /** audits that agreed */
   passed: number
   /** since when it has waited for other batches' audits after passing its own */
@@ -473,6 +475,10 @@ export interface LiveState {
   /** results not yet batched, by worker, as epoch by chunk */
   readonly openBatches: Map<string, { readonly since: number; readonly members: Map<number, number> }>
   readonly batches: Map<string, Batch>
+  /** workers that have passed an audit in this job */
+  readonly auditedWorkers: Set<string>
+  /** results whose files were requested before they were needed */
+  readonly prefetched: WeakSet<object>
   /** some of `doubtedChunks` are being read from the store */
   isReadingDoubted?: true
   /** a reference run confirmed that the app needs more memory than the coordinator has */

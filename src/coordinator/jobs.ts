@@ -115,8 +115,8 @@ export function addChunks(
   for (const [i, input] of inputs.entries()) {
     const before = job.chunks[first + i - 1]?.input
     // consecutive identical chunks share one reference
-    const same = input.origin === undefined && before?.sha256 === input.sha256 ? before : input
-    const chunk = newChunk(first + i, same, firstQuorum(job))
+    const isSame = input.origin === undefined && before?.sha256 === input.sha256 && before.file === input.file
+    const chunk = newChunk(first + i, isSame ? before : input, firstQuorum(job))
     job.chunks[chunk.index] = chunk
     turn.saveChunk(job, chunk)
   }

@@ -13,6 +13,8 @@ export function newLiveState(): LiveState {
   return {
     openBatches: new Map(),
     batches: new Map(),
+    auditedWorkers: new Set(),
+    prefetched: new WeakSet(),
     tallies: new BoundedMap(MAX_TRACKED_WORKERS),
     staleChecks: new Set(),
     remainders: new Map(),

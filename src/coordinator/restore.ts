@@ -44,7 +44,7 @@ import { continueIngest } from './ingest.ts'
 import { learnFromEarlierJobs } from './scheduling/work-left.ts'
 import type { Turn } from './turn.ts'
 import { fetchResult, reviewChunk } from './verification/pipeline/apply.ts'
-import { restoreBatches, undisclosedBatch } from './verification/pipeline/audits.ts'
+import { loadBatch, restoreBatches } from './verification/pipeline/audits.ts'
 import { hasResultChecker, nextResultCheck } from './verification/pipeline/checker-verdicts.ts'
 import { doubtPaidResults } from './verification/pipeline/paid-results.ts'
 import { askForReveals } from './verification/pipeline/reveal-requests.ts'
@@ -192,10 +192,7 @@ async function loadChunks(store: Store, state: CoordinatorState, job: Job, now: 
       state.longLists.set(result, result.files)
     }
   }
-  for await (const [id, stored] of BATCHES.entries(store, job.record.id)) {
-    const batch = undisclosedBatch(id, stored)
-    if (batch !== undefined) job.live.batches.set(id, batch)
-  }
+  for await (const [id, stored] of BATCHES.entries(store, job.record.id)) loadBatch(job, id, stored)
   for await (const { worker, units } of OWN_WORK.values(store, job.record.id))
     job.ownOverflow.set(worker, BigInt(units))
   indexChunks(job)

@@ -164,6 +164,10 @@ export const RESULTS = stored('result').collection<readonly FileRef[]>()
 export interface StoredBatch {
   readonly worker: string
   readonly draw: Draw
+  /** none of its results needs an audit */
+  readonly isExempt?: true
+  /** one of its audits agreed */
+  readonly hasPassed?: true
   /** the audit draw was revealed to its worker */
   readonly told?: true
 }

@@ -169,6 +169,8 @@ function viewOf(offer: Offer, now: number): OfferView {
     runtimes: offer.runtimes.map(inOneLine),
     egress: offer.egress,
     ...(offer.picksVariant === true ? { picksVariant: true } : {}),
+    ...(offer.acceptsRandomRounding === true ? { acceptsRandomRounding: true } : {}),
+    ...(offer.baseCredit === undefined ? {} : { baseCredit: Number(offer.baseCredit) }),
     ...(offer.pinsCpus === true ? { pinsCpus: true } : {}),
     priceLevel: offer.priceLevel,
     operator: inOneLine(offer.operator),

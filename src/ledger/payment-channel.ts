@@ -240,6 +240,14 @@ function refused(code: ReceiptRefusal, text: string): ReceiptOutcome {
  */
 export const BASE_CREDIT = UNITS_PER_BYC
 
+/**
+ * Credit for a lab that the machine's owner has chosen: a day of each slot. A newcomer's result waits for several more
+ * runs, and with tasks of an hour the base credit would keep the machine idle meanwhile.
+ */
+export function lenderCredit(slots: number): bigint {
+  return 24n * BigInt(slots) * BASE_CREDIT
+}
+
 /** Caps the limit at this multiple of the base, so that an exit scam does not pay. */
 const MAX_CREDIT_MULTIPLE = 50n
 

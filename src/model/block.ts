@@ -271,6 +271,8 @@ interface ChunkLocation {
 
 /** The bytes of one chunk. Read all of them before you ask for the next chunk. */
 export interface ChunkData extends AsyncIterable<Uint8Array> {
+  /** the path of the input file that it was cut from; absent if there may be several */
+  readonly file?: string | undefined
   /** the chunk's location in the input, valid after reading; absent if the bytes were transformed */
   readonly place?: () => ChunkLocation
   /** the same bytes as streams in order; those of `SourceFile.open` need not pass through the engine's process */
@@ -324,6 +326,8 @@ export interface Partitioner extends EngineDescription {
 
 export interface ChunkResult {
   readonly chunk: number
+  /** the input file that the chunk came from, if it is one */
+  readonly inputPath?: string | undefined
   readonly files: readonly FileRef[]
 }
 

@@ -51,3 +51,6 @@ export const DIRECT_WARNING = '--direct was'
 
 /** How the warnings about other objects in a job's destination begin. Clients show them at once. */
 export const DESTINATION_WARNING = 'the destination'
+
+export const STAGING_COST =
+  'each result is written twice; a retention or a minimum storage duration bills the deleted copy too'

@@ -180,6 +180,19 @@ export const JOB_SETTINGS = {
     },
     traits: []
   },
+  nameByInput: {
+    schema: Type.Optional(Type.Boolean()),
+    flag: {
+      usage: '--name-by-input',
+      help: 'name each result after its input file: 2026/oslo.wav gives 2026/oslo.txt'
+    },
+    traits: ['templated', 'inheritable']
+  },
+  overwriteInput: {
+    schema: Type.Optional(Type.Boolean()),
+    flag: { usage: '--overwrite-input', help: 'let results replace input objects of the same name in a bucket' },
+    traits: ['changeable']
+  },
   seed: {
     schema: Type.Optional(Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER })),
     flag: { usage: '--seed <n>', help: 'fixes CHUNK_SEED', defaultText: 'is that of --reuse, or a random one' },

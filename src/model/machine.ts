@@ -102,6 +102,10 @@ export interface OfferView {
   readonly pinsCpus?: boolean
   /** it chooses its own variant of a multi-architecture image */
   readonly picksVariant?: boolean
+  /** false for workers up to 0.6, of which each batch of results needs an audit */
+  readonly acceptsRandomRounding?: boolean
+  /** the unpaid work that it allows a new coordinator, in units */
+  readonly baseCredit?: number
   /** containers may reach the internet through an egress filter */
   readonly egress: boolean
   /** price relative to the suggested tariff, per mille */

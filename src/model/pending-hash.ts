@@ -27,6 +27,8 @@ export interface ChunkOrigin {
 
 export interface ChunkRef extends BlobRef {
   readonly origin?: ChunkOrigin
+  /** without an origin: the index of its source file, if the job has several */
+  readonly file?: number
 }
 
 /** True for a chunk that cannot run yet, because its bytes are still only in the input file. */

@@ -1,5 +1,5 @@
 import { hostname } from 'node:os'
-import { BASE_CREDIT } from '../ledger/payment-channel.ts'
+import { BASE_CREDIT, lenderCredit } from '../ledger/payment-channel.ts'
 import { type Hardware, machineName } from '../model/machine.ts'
 import type { Store } from '../model/services.ts'
 import { type Identity, loadIdentity } from '../network/identity.ts'
@@ -74,8 +74,9 @@ async function configFor(
     options.log.warn({ cores, memoryMiB }, 'the configured limits exceed this machine: offering what it has')
   // a joined or lent machine has a slot for each core, and its owner's CPU limit decides how many are used
   const share = options.ownCluster === undefined && options.lentTo === undefined ? 0.5 : 1
+  const slots = options.slots ?? Math.max(1, Math.floor(hardware.cores * share))
   return {
-    slots: options.slots ?? Math.max(1, Math.floor(hardware.cores * share)),
+    slots,
     priceLevel: options.priceLevel ?? 1000,
     price: options.price,
     images: (options.containers ?? NO_CONTAINERS).names,
@@ -90,6 +91,6 @@ async function configFor(
     numericClass: await ownNumericClass(hardware),
     memoryMiB,
     cores,
-    creditLimit: options.creditLimit ?? BASE_CREDIT
+    creditLimit: options.creditLimit ?? (options.lentTo === undefined ? BASE_CREDIT : lenderCredit(slots))
   }
 }

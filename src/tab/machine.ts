@@ -1,6 +1,6 @@
 // What a tab knows and offers of its machine.
 import pyodide from 'pyodide/package.json' with { type: 'json' }
-import { BASE_CREDIT } from '../ledger/payment-channel.ts'
+import { lenderCredit } from '../ledger/payment-channel.ts'
 import { publicNameOf } from '../model/invitation.ts'
 import { numericClassOf } from '../model/machine.ts'
 import { type OwnerRules, PROFILE_RULES } from '../model/owner-rules.ts'
@@ -43,7 +43,7 @@ export function tabConfig({ coordinator, slots, publicName, team }: WorkerSettin
     publicName: publicNameOf(publicName),
     team: publicNameOf(team),
     lentTo: new Map([[coordinator, { name: '' }]]),
-    creditLimit: BASE_CREDIT,
+    creditLimit: lenderCredit(cores),
     numericClass: numericClassOf({
       arch: hasNegativeNan() ? 'x64' : 'arm64',
       cpu: 'browser',

@@ -8,7 +8,8 @@ export class Median {
   readonly #sources: (string | undefined)[]
   /** window size */
   readonly #size: number
-  #cached: number | undefined
+  /** by share */
+  readonly #quantiles = new Map<number, number>()
 
   /** @param values updated in place */
   constructor(size = 31, values: number[] = []) {
@@ -22,7 +23,7 @@ export class Median {
     if (this.#values.length >= this.#size) this.#drop(this.#sources.indexOf(this.#largestSource(source)))
     this.#values.push(value)
     this.#sources.push(source)
-    this.#cached = undefined
+    this.#quantiles.clear()
   }
 
   /** The source with the most values, counting one more for `next`. */
@@ -49,8 +50,7 @@ export class Median {
   }
 
   get value(): number {
-    this.#cached ??= this.quantile(0.5)
-    return this.#cached
+    return this.quantile(0.5)
   }
 
   get mean(): number {
@@ -62,6 +62,12 @@ export class Median {
    * filling unused slots.
    */
   quantile(share: number): number {
+    const value = this.#quantiles.get(share) ?? this.#computeQuantile(share)
+    this.#quantiles.set(share, value)
+    return value
+  }
+
+  #computeQuantile(share: number): number {
     const counts = countsOf(this.#sources)
     if (counts.size < 3)
       return (

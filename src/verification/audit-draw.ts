@@ -32,13 +32,23 @@ export function drawnNumber(secret: Uint8Array, commitment: Uint8Array): number 
   return number('draw', secret, commitment)
 }
 
+/**
+ * How a batch's number of audits follows from the rate. `up` gives at least one. `random` gives ⌊rate × size + u⌋ for
+ * a uniform u, so that a batch of one long task is audited no more often than the rate says.
+ */
+export type Rounding = 'up' | 'random'
+
 /** Indexes of the results to audit. */
-export function drawAudits(numbers: readonly number[], rate: number): ReadonlySet<number> {
-  return lowest(numbers, auditsOf(rate, numbers.length))
+export function drawAudits(numbers: readonly number[], rate: number, rounding: Rounding = 'up'): ReadonlySet<number> {
+  return lowest(numbers, auditsOf(numbers, rate, rounding))
 }
 
-function auditsOf(rate: number, size: number): number {
-  return Math.max(1, Math.ceil(rate * size - 1e-9))
+function auditsOf(numbers: readonly number[], rate: number, rounding: Rounding): number {
+  const expected = rate * numbers.length
+  if (rounding === 'up') return Math.max(1, Math.ceil(expected - 1e-9))
+  // like the ranks, u depends on all secrets and commitments
+  const u = Buffer.from(sha256('rounding', numbers.join(','))).readUIntBE(0, 6) / DRAW_RANGE
+  return Math.floor(expected + u)
 }
 
 /** Checks which results were drawn, not how many. */
@@ -66,6 +76,8 @@ export interface Draw {
   readonly drawn: readonly number[]
   /** verified passes that its worker had for the app then */
   readonly passes: number
+  /** default: up */
+  readonly rounding?: Rounding
 }
 
 /** The coordinator's draw: indexes of the results to audit. */
@@ -73,21 +85,23 @@ export function drawBatch(
   jobSeed: string,
   jobId: string,
   results: readonly BatchResult[],
-  rate: number
+  rate: number,
+  rounding: Rounding = 'up'
 ): ReadonlySet<number> {
-  return drawAudits(numbersOf(jobSeed, jobId, results), rate)
+  return drawAudits(numbersOf(jobSeed, jobId, results), rate, rounding)
 }
 
 /** Recomputes a draw from the job's seed and returns any discrepancy. */
 export function redrawProblem(
   jobSeed: string,
   jobId: string,
-  { results, drawn }: Draw,
+  { results, drawn, rounding = 'up' }: Draw,
   rate: number
 ): string | undefined {
-  const due = auditsOf(rate, results.length)
+  const numbers = numbersOf(jobSeed, jobId, results)
+  const due = auditsOf(numbers, rate, rounding)
   if (drawn.length !== due) return `${drawn.length} of ${results.length} results were drawn, ${due} should have been`
-  return misdrawn(numbersOf(jobSeed, jobId, results), drawn)
+  return misdrawn(numbers, drawn)
 }
 
 function numbersOf(jobSeed: string, jobId: string, results: readonly BatchResult[]): readonly number[] {
@@ -114,7 +128,7 @@ export interface BatchMember {
 }
 
 /**
- * Verifies a draw on the worker and returns any discrepancy.
+ * Verifies a draw on the worker and returns any discrepancy. The coordinator may round either way.
  * @param drawn audited indexes that the coordinator claims
  * @param rates allowed range of the audit rate
  */
@@ -129,13 +143,11 @@ export function drawProblem(
     (member, place) => Buffer.compare(lotHash(secrets[place] as Uint8Array), member.lotHash) !== 0
   )
   if (forged >= 0) return `the secret of result ${forged} does not match its lease`
-  const [min, max] = [auditsOf(rates.min, members.length), auditsOf(rates.max, members.length)]
+  const numbers = members.map(({ commitment }, place) => drawnNumber(secrets[place] as Uint8Array, commitment))
+  const [min, max] = [auditsOf(numbers, rates.min, 'random'), auditsOf(numbers, rates.max, 'up')]
   if (drawn.length < min || drawn.length > max)
     return `${drawn.length} of ${members.length} results were audited, ${min} to ${max} may be`
-  return misdrawn(
-    members.map(({ commitment }, place) => drawnNumber(secrets[place] as Uint8Array, commitment)),
-    drawn
-  )
+  return misdrawn(numbers, drawn)
 }
 
 const DRAW_RANGE = 2 ** 48

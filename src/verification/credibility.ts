@@ -89,11 +89,11 @@ export function riskOfOne(passes: number): number {
  *
  *     f/(1−f) · 1/(e·m·a),  a = t + (1−t)(1−f)
  *
- * with m results drawn, a share t of audits by trusted workers and f = F0.
+ * with m results drawn, a share t of audits by trusted workers and f = F0. With m = 0 there is no such bound.
  */
 export function riskOfBatch({ passes, drawn }: BatchFacts): number {
   const seen = AUDITED_BY_TRUSTED + (1 - AUDITED_BY_TRUSTED) * (1 - BAD_SHARE)
-  const bound = BAD_SHARE / (1 - BAD_SHARE) / (Math.E * Math.max(1, drawn) * seen)
+  const bound = BAD_SHARE / (1 - BAD_SHARE) / (Math.E * drawn * seen)
   return millionths(Math.min(badChance(passes), bound))
 }
 

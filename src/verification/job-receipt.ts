@@ -83,7 +83,9 @@ export const BatchLineSchema = Type.Object(
     /** verified passes that it had for the app when the batch was closed */
     passes: Count,
     /** indexes of the audited results */
-    drawn: Type.Array(Count, { minItems: 1, maxItems: MAX_BATCH_RESULTS }),
+    drawn: Type.Array(Count, { maxItems: MAX_BATCH_RESULTS }),
+    /** how their number was rounded; default: up */
+    rounding: Type.Optional(Type.Union([Type.Literal('up'), Type.Literal('random')])),
     /** chunk, epoch and commitment */
     results: Type.Array(Type.Tuple([Count, Count, Sha256]), { minItems: 1, maxItems: MAX_BATCH_RESULTS }),
     check: Type.String()

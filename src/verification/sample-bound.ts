@@ -1,4 +1,7 @@
-/** So many batches of this size passed so many audits each. */
+/**
+ * So many batches of this size passed so many audits each. A result that was only audited by chance is a batch of one,
+ * with that chance as `audited`.
+ */
 export interface Samples {
   readonly size: number
   readonly audited: number
@@ -12,7 +15,10 @@ export interface Samples {
  */
 export function maxUndetected(samples: readonly Samples[], alpha: number): number {
   const steps = samples.flatMap(({ size, audited, batches }) =>
-    Array.from({ length: size - audited }, (_, wrong) => ({ missChance: 1 - audited / (size - wrong), batches }))
+    Array.from({ length: Math.ceil(size - audited) }, (_, wrong) => ({
+      missChance: 1 - audited / (size - wrong),
+      batches
+    }))
   )
   let chance = 1
   let wrong = 0

@@ -18,6 +18,12 @@ export interface WorkerReputation {
   readonly struckBy?: Accusation
   /** other members that accused it since that strike */
   readonly alsoBy?: readonly Accusation[]
+  /** right results that have not yet offset a strike; see `RESULTS_PER_STRIKE` */
+  readonly spareResults?: number
+  /** how many of its current strikes they have offset */
+  readonly offsetStrikes?: number
+  /** when it last lost its passes for an app without a strike */
+  readonly caughtAt?: number
   /** verified results since the last strike */
   readonly passes: number
   readonly attempts: number
@@ -37,7 +43,7 @@ export interface WorkerReputation {
 interface AppPasses {
   readonly passes: number
   readonly at: number
-  /** the coordinator's owner runs this version, so its passes may count for the next one */
+  /** the coordinator's owner runs this app, so its passes may count for the owner's other apps and versions */
   readonly carriesOver?: true
 }
 
@@ -56,9 +62,13 @@ interface Accusation {
   readonly times: number
 }
 
-/** Two strikes inside this window ban a worker. */
+/** Two strikes inside this window ban a worker, unless right results offset one. */
 export const STRIKE_WINDOW_MS = 30 * 24 * 3600 * 1000
 const STRIKES_TO_BAN = 2
+/** Right results that offset one strike. A machine that errs once in 10,000 has twenty times as many. */
+const RESULTS_PER_STRIKE = 500
+/** So a machine that breaks or begins to cheat is banned at its sixth strike at the latest. */
+const MAX_SPARE_RESULTS = 4 * RESULTS_PER_STRIKE
 /** A worker whose node failed on this many jobs since its last success gets no leases for a while. */
 const CIRCUIT_JOBS = 3
 /** Cooldown before the circuit breaker half-opens. A verified result then closes it; a failure reopens it. */
@@ -75,8 +85,8 @@ const REMEMBERED_BEST_APPS = 16
 const REMEMBERED_MEMBERS = 16
 /** Verified results per pass on a penalized host. */
 const RESULTS_PER_PASS = 20
-/** Verified results of a new version of an app, after which the passes of an earlier version count for it. */
-const VERSION_CHECKS = 2
+/** Verified results of the owner's new app or version, after which the passes of the owner's others count for it. */
+const NEW_APP_CHECKS = 2
 const REMEMBERED_EXCLUSIONS = 8
 
 export function newWorkerReputation(peer: string): WorkerReputation {
@@ -101,13 +111,17 @@ export function withSuccess(reputation: WorkerReputation): WorkerReputation {
 
 /** A verified result for an app. */
 export function withPass(reputation: WorkerReputation, app: string, at: number): WorkerReputation {
-  return withSuccess(withPasses(reputation, app, passesOf(reputation, app, at) + 1, at))
+  return withRightResult(withPasses(reputation, app, passesOf(reputation, app, at) + 1, at))
+}
+
+function withRightResult(reputation: WorkerReputation): WorkerReputation {
+  return withSuccess({ ...reputation, spareResults: Math.min(MAX_SPARE_RESULTS, (reputation.spareResults ?? 0) + 1) })
 }
 
 /**
- * A verified result in a job of the coordinator's owner. Members' versions never carry over, or a member could prove
- * a worker for a hard app with an easy one of the same name.
- * @param host the record of the worker's host, whose penalty must not end with a version
+ * A verified result in a job of the coordinator's owner. Members' apps never carry over, or a member could prove a
+ * worker for a hard app with an easy one.
+ * @param host the record of the worker's host, whose penalty must not end with an app or version
  */
 export function withOwnersPass(
   reputation: WorkerReputation,
@@ -116,16 +130,21 @@ export function withOwnersPass(
   host: WorkerReputation | undefined
 ): WorkerReputation {
   const passes = passesOf(reputation, app, at) + 1
-  const isDue =
-    passes === VERSION_CHECKS && (host === undefined || !versionsOf(host, app).some(it => hasRecordOf(host, it, at)))
-  const earlier = isDue ? versionsOf(reputation, app).filter(it => it !== app && reputation.apps[it]?.carriesOver) : []
-  const inherited = Math.max(0, ...earlier.map(version => passesOf(reputation, version, at)))
-  return withSuccess(withPasses(reputation, app, passes + inherited, at, { carriesOver: true }))
+  const inherits = passes === NEW_APP_CHECKS && !wasCaught(reputation, host, at)
+  const others = inherits
+    ? Object.keys(reputation.apps).filter(it => it !== app && reputation.apps[it]?.carriesOver)
+    : []
+  const inherited = Math.max(0, ...others.map(other => passesOf(reputation, other, at)))
+  return withRightResult(withPasses(reputation, app, passes + inherited, at, { carriesOver: true }))
 }
 
-function versionsOf({ apps }: WorkerReputation, app: string): readonly string[] {
-  const name = app.slice(0, app.indexOf(':') + 1)
-  return Object.keys(apps).filter(other => name !== '' && other.startsWith(name))
+function wasCaught(
+  { caughtAt = -Infinity }: WorkerReputation,
+  host: WorkerReputation | undefined,
+  now: number
+): boolean {
+  if (now - caughtAt <= DECAY_MS) return true
+  return host !== undefined && Object.keys(host.apps).some(app => hasRecordOf(host, app, now))
 }
 
 function withPasses(
@@ -145,14 +164,10 @@ function withPasses(
   return { ...reputation, apps: Object.fromEntries([...latest, ...best]) }
 }
 
-/** The worker has to prove itself for this app again, without the help of other versions. */
-export function withoutPasses(reputation: WorkerReputation, app: string): WorkerReputation {
-  const { [app]: _, ...apps }: Record<string, AppPasses> = reputation.apps
-  for (const version of versionsOf(reputation, app)) {
-    const other = apps[version]
-    if (other !== undefined) apps[version] = { passes: other.passes, at: other.at }
-  }
-  return { ...reputation, apps }
+/** The worker has to prove itself for this app again, without the help of other apps or versions. */
+export function withoutPasses(reputation: WorkerReputation, app: string, at: number): WorkerReputation {
+  const { [app]: _, ...apps } = reputation.apps
+  return { ...reputation, apps, caughtAt: at }
 }
 
 export function withExclusion(reputation: WorkerReputation, exclusion: Exclusion): WorkerReputation {
@@ -161,7 +176,7 @@ export function withExclusion(reputation: WorkerReputation, exclusion: Exclusion
 
 export function withPardon(reputation: WorkerReputation): WorkerReputation {
   const { struckBy: _, alsoBy: __, exclusions: ___, ...rest } = reputation
-  return { ...rest, strikes: [], failedJobs: [] }
+  return { ...rest, strikes: [], offsetStrikes: 0, failedJobs: [] }
 }
 
 const HOST = 'host '
@@ -179,7 +194,7 @@ export function isHostName(name: string): boolean {
 export function withHostPenalty(host: WorkerReputation, app: string, at: number, accuser: string): WorkerReputation {
   // one batch may fail many audits
   const isSameApp = hasRecordOf(host, app, at) && host.struckBy?.user === accuser && strikesInWindow(host, at) > 0
-  return withPasses(isSameApp ? host : { ...withStrike(host, at, accuser), apps: host.apps }, app, 0, at)
+  return withPasses(isSameApp ? host : { ...addStrike(host, at, accuser), apps: host.apps }, app, 0, at)
 }
 
 function hasRecordOf(host: WorkerReputation, app: string, now: number): boolean {
@@ -215,8 +230,27 @@ export function accuserOf({ user, app }: { readonly user: string; readonly app: 
   return user === owner ? `${OWNERS_APP}${app}` : user
 }
 
-/** @param accuser undefined for the coordinator itself. Repeat accusations do not affect other accusers' jobs */
+/**
+ * Records a strike. If it would ban the worker, spare right results offset it; its other consequences remain.
+ * @param accuser undefined for the coordinator itself. Repeat accusations do not affect other accusers' jobs
+ */
 export function withStrike(reputation: WorkerReputation, at: number, accuser?: string): WorkerReputation {
+  const { spareResults = 0 } = reputation
+  const offsetStrikes = offsetStrikesOf(reputation, at)
+  const struck = { ...addStrike(reputation, at, accuser), offsetStrikes }
+  if (spareResults < RESULTS_PER_STRIKE || !isBanned(struck, at, accuser)) return struck
+  return { ...struck, offsetStrikes: offsetStrikes + 1, spareResults: spareResults - RESULTS_PER_STRIKE }
+}
+
+/** An offset expires with the strikes. */
+function offsetStrikesOf(reputation: WorkerReputation, now: number): number {
+  const { offsetStrikes = 0, struckBy, alsoBy = [] } = reputation
+  const strikes = offsetStrikes === 0 ? 0 : strikesInWindow(reputation, now)
+  if (strikes === 0) return 0
+  return Math.min(offsetStrikes, Math.max(strikes, struckBy?.times ?? 0, ...alsoBy.map(({ times }) => times)))
+}
+
+function addStrike(reputation: WorkerReputation, at: number, accuser?: string): WorkerReputation {
   const { struckBy, alsoBy = [], ...rest } = reputation
   const strikes = reputation.strikes.filter(time => time > at - STRIKE_WINDOW_MS)
   const times = strikes.length === 0 ? 0 : timesStruckBy(reputation, accuser)
@@ -259,7 +293,8 @@ export function isStruckFor(reputation: WorkerReputation, now: number, user: str
 /** @param accuser include bans scoped to this accuser; omit for global bans only */
 export function isBanned(reputation: WorkerReputation, now: number, accuser?: string): boolean {
   const strikes = strikesInWindow(reputation, now)
-  return strikes >= STRIKES_TO_BAN || (strikes > 0 && timesStruckBy(reputation, accuser) >= STRIKES_TO_BAN)
+  const toBan = STRIKES_TO_BAN + offsetStrikesOf(reputation, now)
+  return strikes >= toBan || (strikes > 0 && timesStruckBy(reputation, accuser) >= toBan)
 }
 
 /** A worker's current bans, each with its scope in words and its end. */
@@ -268,9 +303,10 @@ export function bansOf(
   now: number
 ): readonly { scope: string; until: number; strikes: number }[] {
   const { strikes, struckBy, alsoBy = [] } = reputation
+  const toBan = STRIKES_TO_BAN + offsetStrikesOf(reputation, now)
   const expiryOf = (fromEnd: number): number => (strikes.at(-fromEnd) ?? 0) + STRIKE_WINDOW_MS
   if (isBanned(reputation, now))
-    return [{ scope: ALL_JOBS, until: expiryOf(STRIKES_TO_BAN), strikes: strikesInWindow(reputation, now) }]
+    return [{ scope: ALL_JOBS, until: expiryOf(toBan), strikes: strikesInWindow(reputation, now) }]
   return [...alsoBy, ...(struckBy === undefined ? [] : [struckBy])]
     .filter(({ user }) => isBanned(reputation, now, user))
     .map(({ user, times }) => ({
@@ -338,7 +374,7 @@ export function policyOf(confidence = 99): Policy {
  * | trusted | named by the coordinator's owner | once |
  * | established | enough passes for this app | once, in batches of which some are audited |
  * | probation | everyone else | with others, until they are credible together |
- * | banned | two strikes | not at all |
+ * | banned | two strikes that are not offset | not at all |
  */
 export function reputationLevel(
   reputation: WorkerReputation,

@@ -223,6 +223,8 @@ export function sendOffer(turn: WorkerTurn, peer: string): void {
       validForMs: OFFER_TTL_MS,
       freeFor: freeForMs(state, turn.now),
       picksVariant: true,
+      acceptsRandomRounding: true,
+      baseCredit: state.config.creditLimit,
       ...(state.offered.pinsCpus === true ? { pinsCpus: true } : {}),
       ...(suspended === undefined ? {} : { suspended })
     }

@@ -2,10 +2,12 @@ import { randomBytes } from 'node:crypto'
 import { mkdir, writeFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFailed } from 'vitest'
+import type { JobPlan } from '../../src/coordinator/reports/plan.ts'
 import type { JobView } from '../../src/model/job.ts'
 import { MIB } from '../../src/model/units.ts'
 import { writeInverterApp } from './inverter.ts'
-import { BucketRig, canRun, type Hashes, runsOf, sha256 } from './rig.ts'
+import { BucketRig, canRun, type Hashes, objectName, runsOf, sha256 } from './rig.ts'
+import type { Interceptor } from './s3-proxy.ts'
 
 const PATHS = ['--direct', '--no-direct']
 const inverted = (bytes: Uint8Array): string => sha256(bytes.map(byte => ~byte))
@@ -98,5 +100,117 @@ describe.runIf(canRun('minio'))("a job's destination", () => {
       'out_0.bin': inverted(good),
       'out_1.bin': inverted(bad)
     })
+  })
+
+  it('replaces an input when asked to, which a job that reuses it does not inherit', async () => {
+    const content = randomBytes(10)
+    await put('asked', { 'out.bin': content })
+    const { id } = await run('asked', 'asked')
+    await rig.cli('job', 'retry', id, '--overwrite-input', '--detach')
+    expect(await rig.ended(id)).toMatchObject({ state: 'COMPLETED', warnings: [] })
+    const again = ['--reuse', id, '--out', 's3://data/asked/', '--secret', 'proxy', '--id-only']
+    expect((await rig.ended((await rig.cli('job', 'run', ...again)).trim())).error?.code).toBe('NS_E_OUTPUT_UNWRITABLE')
+    expect(await rig.objects('asked')).toEqual({ 'out.bin': inverted(content) })
+  })
+
+  async function plan(input: string, out: string, ...args: string[]): Promise<JobPlan> {
+    const body = { ...(await rig.request(rig.api, input, out, 'proxy')), config: {} }
+    const [partitioner] = args
+    return (await rig.api.call('POST', '/v1/computing/jobs/plan', { ...body, partitioner })) as JobPlan
+  }
+
+  it('names in a plan what the destination holds', async () => {
+    await put('planned', { 'a.txt': Buffer.from('1\n2\n3\n'), 'out/old.bin': randomBytes(3) })
+    expect(await plan('planned', 'planned/out')).toMatchObject({
+      placed: true,
+      chunks: { count: 1, exact: true },
+      warnings: [expect.stringContaining('leaves out 1 object'), expect.stringContaining('(old.bin)')]
+    })
+    expect(await plan('planned', 'elsewhere', 'lines')).toMatchObject({ placed: true, chunks: { exact: false } })
+  })
+
+  it.each<readonly [string, string, Interceptor]>([
+    ['absent', 'NS_E_INPUT_UNREADABLE', () => undefined],
+    ['trouble', 'NS_E_INPUT_UNREADABLE', () => [403, 'SignatureDoesNotMatch']],
+    ['trouble', 'NS_E_OUTPUT_UNWRITABLE', ({ url }) => (url.includes('denied') ? [403, 'AccessDenied'] : undefined)],
+    ['trouble', 'NS_E_OUTPUT_UNWRITABLE', ({ method }) => (method === 'PUT' ? [403, 'AccessDenied'] : undefined)]
+  ])('finds trouble with the input %s before any work: %s', async (input, code, intercept) => {
+    await put('trouble', { a: randomBytes(3) })
+    rig.proxy.intercept = intercept
+    const planned = await plan(input, 'denied')
+    expect(planned).toMatchObject({ placed: false, refusal: { code } })
+    expect(planned.chunks.exact).toBe(code === 'NS_E_OUTPUT_UNWRITABLE')
+    for (const flag of PATHS) expect(await run(input, 'denied', flag)).toMatchObject({ error: { code }, executions: 0 })
+  })
+
+  it('finds a missing bucket before a job on local files runs', async () => {
+    await put('local', { a: randomBytes(3) })
+    const places = ['--input', rig.path('local'), '--out', 's3://absent/', '--secret', 'proxy']
+    const id = await rig.cli('job', 'run', '--app', rig.path('inverter'), ...places, '--id-only')
+    expect(await rig.ended(id.trim())).toMatchObject({ error: { code: 'NS_E_OUTPUT_UNWRITABLE' }, executions: 0 })
+  })
+
+  it('goes through the coordinator if the server cannot copy', async () => {
+    const content = randomBytes(MIB + 1)
+    await put('nocopy', { content })
+    rig.proxy.intercept = ({ headers }) => ('x-amz-copy-source' in headers ? [501, 'NotImplemented'] : undefined)
+    const job = await run('nocopy', 'nocopy-out', '--direct')
+    expect([job.direct, job.warnings]).toEqual([undefined, [expect.stringContaining('copy')]])
+    expect(await rig.objects('nocopy-out')).toEqual({ 'out.bin': inverted(content) })
+  })
+
+  it.each(PATHS)('names results after their inputs, whatever their keys (%s)', async flag => {
+    const [dir, large] = [`run[1]${flag}`, randomBytes(MIB + 1)]
+    const names = {
+      '2026/oslo.wav': '2026/oslo',
+      'reads.fastq.gz': 'reads',
+      'a:1.txt': 'a%3A1',
+      'back\\slash': 'back%5Cslash',
+      'e\u0301.txt': '\u00e9'
+    }
+    const contents = Object.keys(names).map((name, i) => [name, i === 0 ? large : randomBytes(9)] as const)
+    await put(dir, Object.fromEntries(contents))
+    const { id, state } = await run(dir, `named${flag}`, flag, '--name-by-input')
+    expect(state).toBe('COMPLETED')
+    const expected = Object.values(names).map((stem, i) => [`${stem}.bin`, inverted(contents[i]?.[1] ?? large)])
+    expect(await rig.objects(`named${flag}`)).toEqual(Object.fromEntries(expected))
+    expect(await rig.cli('job', 'tasks', id)).toMatch(/^0 .* 2026\/oslo\.wav/m)
+  })
+
+  it('names results in a local directory too, which is no part of the input either', async () => {
+    const [oslo, bergen] = [randomBytes(3), randomBytes(3)]
+    await put('here', { '2026/oslo.wav': oslo, 'bergen.wav': bergen })
+    const places = ['--input', rig.path('here'), '--out', rig.path('here/out'), '--name-by-input']
+    for (const _ of ['first', 'second']) {
+      const ran = await rig.cli('job', 'run', '--app', rig.path('inverter'), ...places, '--output', 'json')
+      const { id, chunks } = JSON.parse(ran) as JobView
+      expect(chunks.total).toBe(2)
+      expect(await rig.api.call('GET', `/v1/computing/jobs/${id}/chunks/1`)).toMatchObject({ inputPath: 'bergen.wav' })
+      await rig.cli('job', 'get', id, '--out', rig.path('got'))
+      await rig.cli('receipt', 'verify', rig.path('got/receipt.json'), '--outputs', rig.path('got/outputs'))
+    }
+    expect(await rig.files('here/out')).toEqual({ 'oslo.bin': inverted(oslo), 'bergen.bin': inverted(bergen) })
+    expect(await rig.files('here/out/2026')).toEqual({ 'oslo.bin': inverted(oslo) })
+  })
+
+  it('refuses names that would collide before anything runs', async () => {
+    await put('twins', { 'oslo.wav': randomBytes(3), 'oslo.mp3': randomBytes(3) })
+    const job = await run('twins', 'twins-out', '--name-by-input')
+    expect(job).toMatchObject({ error: { code: 'NS_E_CONFIG' }, executions: 0 })
+  })
+
+  it('names an input that changes after it was hashed, and prints the command that finishes the job', async () => {
+    await rig.fill('changing', 2)
+    let reads = 0
+    rig.proxy.intercept = async ({ path, method }) => {
+      if (method === 'GET' && path.endsWith(objectName(1)) && ++reads === 2)
+        await rig.replace('changing', 1, randomBytes(MIB + 1000))
+    }
+    const { error } = await run('changing', 'changed', '--direct')
+    expect(error?.message).toContain(objectName(1))
+    const again = await rig.ended((await rig.cli(...commandIn(error?.remedy), '--id-only')).trim())
+    expect(again).toMatchObject({ state: 'COMPLETED', direct: {} })
+    // the failed job keeps its staging keys
+    expect(await rig.objects('changed')).toMatchObject(await rig.expected('changing'))
   })
 })

@@ -76,7 +76,8 @@ export class S3Proxy {
   }
 }
 
-export const isProbe = ({ path }: SeenRequest): boolean => /\/(probe|right|wrong|extra)(-[^/]*)?$/.test(path)
+export const isProbe = ({ path }: SeenRequest): boolean =>
+  /\/(\.nightshift-probe|probe|right|wrong|extra)(-[^/]*)?$/.test(path)
 
 /** Refuses an `x-amz-` header that the signature does not cover, as AWS documents and MinIO does not do. */
 export function refuseUnsignedHeaders({ url, headers, isSigned }: SeenRequest): Refusal | undefined {

@@ -1,10 +1,14 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { countChunks, partitionJob } from '../../src/coordinator/io/partition.ts'
+import { addChunks } from '../../src/coordinator/jobs.ts'
+import { Turn } from '../../src/coordinator/turn.ts'
+import { inputPathOf } from '../../src/model/result-names.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { noSpace } from '../../src/fs/disk-reserve.ts'
 import { simulatedJob } from '../simulation/jobs.ts'
 import { Bench } from './support.ts'
+import { SLOW } from '../support/full.ts'
 import buildWhenChanged from '../support/build.ts'
 
 buildWhenChanged()
@@ -67,4 +71,37 @@ it('limits concurrent plans per user without blocking other users', async () => 
   const users = ['eve', 'eve', 'eve', 'eve', 'eve', 'bob']
   await Promise.all(users.map(async user => await countChunks(bench.io, { user, spec: planned }, 1, deadline(60_000))))
   expect(most).toBe(3)
+})
+
+it.each([
+  ['lines', { count: 1, format: 'lines' }, ['a.txt', 'a.txt', 'b.txt', 'b.txt']],
+  ['rows', { count: 1, format: 'csv' }, ['a.txt', 'b.txt']],
+  ['bytes', { size: 2 }, ['a.txt', 'a.txt', 'b.txt', 'b.txt']],
+  ['replicate', { n: 2 }, ['a.txt', 'a.txt', 'b.txt', 'b.txt']],
+  ['passthrough', {}, ['a.txt', 'b.txt']],
+  ['files', { n: 2 }, [undefined]]
+])('knows the input file of each chunk of "%s"', async (builtin, partitioner, expected) => {
+  const bench = await Bench.open()
+  onTestFinished(async () => await bench.close())
+  const job = await bench.job('j-1', 'PARTITIONING')
+  const file = await bench.put('1\n2\n')
+  const source = ['a.txt', 'b.txt'].map(path => ({ ...file, path }))
+  const { spec } = job.record
+  job.record.spec = { ...spec, partitioner: { builtin }, params: { ...spec.params, partitioner }, source }
+  await partitionJob(bench.io, job, 0, deadline(60_000))
+  const turn = new Turn(bench.io.state, 0)
+  for (const event of bench.posted) if (event.kind === 'chunks') addChunks(turn, job, event)
+  expect(job.chunks.map(chunk => inputPathOf(job.record.spec, chunk))).toEqual(expected)
+})
+
+it.runIf(SLOW)('refuses too many chunks before it stores one', async () => {
+  const bench = await Bench.open()
+  onTestFinished(async () => await bench.close())
+  const job = await bench.job('j-1', 'PARTITIONING')
+  const source = [await bench.put(Array.from({ length: 1_200_000 }, (_, i) => `${i}\n`).join(''))]
+  const params = { ...job.record.spec.params, partitioner: { count: 1, format: 'lines' } }
+  job.record.spec = { ...job.record.spec, partitioner: { builtin: 'lines' }, params, source }
+  const put = vi.spyOn(bench.io.blobs, 'put')
+  await expect(partitionJob(bench.io, job, 0, deadline(120_000))).rejects.toMatchObject({ code: 'NS_E_TOO_LARGE' })
+  expect(put).not.toHaveBeenCalled()
 })

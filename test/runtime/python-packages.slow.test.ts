@@ -119,6 +119,11 @@ print(greeting.greet(), greeting.greet.__code__.co_filename, len(compiled))`
     expect(await stdoutOf(await read('greeting\n'))).toBe(`edited ${file} 1\n`)
   })
 
+  test('may be listed with CR line ends', async () => {
+    const { block } = await read('# old Mac\rgreeting \\\r== 1.0\r')
+    expect(block.files.map(({ path }) => path)).toContain('python-packages/greeting/__init__.py')
+  })
+
   test('run nothing that came with the app', async () => {
     const [evil, ran, before] = [join(dir, 'greeter/evil'), join(dir, 'ran'), process.cwd()]
     mkdirSync(evil)

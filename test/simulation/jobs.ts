@@ -152,8 +152,8 @@ export function reusableResults(
 }
 
 /** Marks all workers as proven for the job's app. */
-export function proveAll(net: SimulatedNetwork, { spec } = simulatedJob('')): void {
-  const apps = { [appClass(spec.app, spec.images?.[spec.app.hash]?.config.sha256)]: { passes: 200, at: net.now } }
+export function proveAll(net: SimulatedNetwork, { spec } = simulatedJob(''), passes = 200): void {
+  const apps = { [appClass(spec.app, spec.images?.[spec.app.hash]?.config.sha256)]: { passes, at: net.now } }
   for (const name of net.workers.keys()) net.coordinator.reputations.set(name, { ...newWorkerReputation(name), apps })
 }
 

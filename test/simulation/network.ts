@@ -1,6 +1,5 @@
 import { createHash } from 'node:crypto'
 import { finishCoordinatorTurn, handleCoordinatorEvent } from '../../src/coordinator/coordinator.ts'
-import type { CoordinatorEffect } from '../../src/coordinator/effects.ts'
 import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
 import { freshState } from '../../src/coordinator/restore.ts'
 import type { Job, JobRecord } from '../../src/coordinator/job-state.ts'
@@ -9,14 +8,12 @@ import { RESULTS } from '../../src/coordinator/tables.ts'
 import { Turn } from '../../src/coordinator/turn.ts'
 import { balance, escrowAccount, MINT, peerAccount, userAccount } from '../../src/ledger/accounts.ts'
 import { EMPTY_LEDGER, Ledger } from '../../src/ledger/ledger.ts'
-import { BASE_CREDIT } from '../../src/ledger/payment-channel.ts'
 import { resultHash } from '../../src/model/files.ts'
 import type { Write } from '../../src/model/services.ts'
 import { jobEnded } from '../../src/model/states.ts'
 import type { AttemptId } from '../../src/model/task.ts'
 import type { Message } from '../../src/protocol/control.ts'
 import {
-  initialWorkerState,
   type TaskResult,
   type WorkerEffect,
   type WorkerEvent,
@@ -27,13 +24,25 @@ import { finishWorkerTurn, handleWorkerEvent } from '../../src/worker/worker.ts'
 import { namedSigner } from '../support/signer.ts'
 import { SimulatedEventQueue } from './agenda.ts'
 import { checkBooks } from './channels.ts'
-import { inputsOf, paidRead, taskRef } from './jobs.ts'
+import { skipKeepAlives, TICK_MS, tickIntervalMs } from './idle-time.ts'
+import { inputsOf, taskRef } from './jobs.ts'
 import { SeededRandom } from './random.ts'
-import { failure, fileOf, Slots, success, taskMsOf, type WorkerBehaviour } from './simulated-worker.ts'
-import { judgeResults, type ResultKind } from './verdicts.ts'
-import { findJob } from '../../src/coordinator/jobs.ts'
+import { failure, fileOf, newWorkerState, Slots, success, taskMsOf, type WorkerBehaviour } from './simulated-worker.ts'
+import { type IoOptions, SimulatedCoordinatorIo } from './coordinator-io.ts'
 
 const COORDINATOR = 'coordinator'
+
+/** One run of a task on a worker. */
+export interface SimulatedRun {
+  readonly worker: string
+  readonly id: AttemptId
+  readonly ms: number
+  /** when it ends, unless its machine sleeps again */
+  endsAt: number
+  /** the time that it had left when it was cancelled or its machine died */
+  leftMs?: number
+  result?: TaskResult
+}
 
 /** An in-process network: production cores on a virtual clock, transport and sandbox, deterministic per seed. */
 export class SimulatedNetwork {
@@ -51,27 +60,29 @@ export class SimulatedNetwork {
   readonly notes: string[] = []
   now = 1_000_000
   readonly #events = new SimulatedEventQueue()
-  /** Hashes of results whose files the coordinator has fetched. */
-  readonly #fetched = new Set<string>()
-  /** The latest cancellation of each fetch. */
-  readonly #stopped = new Map<string, object>()
-  readonly #fetchMs: number
+  readonly #io: SimulatedCoordinatorIo
   readonly #unchecked: boolean
   /** Selects the chunks whose result differs on every run. */
   readonly #erratic: (chunk: number) => boolean
   #ticking = false
+  /** The usual length of a task, if idle time is skipped; see idle-time.ts. */
+  readonly #longTaskMs: number | undefined
+  /** Identifies the tick that is due next. */
+  #nextTick = 0
+  /** When a task or reference run last ended, or a worker came or went. */
+  #busyAt = 0
+  /** The latest tick of each worker that has had no event since. */
+  readonly #idleSince = new Map<string, number>()
+  readonly #onRun: (run: SimulatedRun) => void
   readonly #lastDelivery = new Map<string, number>()
   readonly #failures = new Map<string, number>()
   readonly #lostReveals = new Map<string, number>()
-  readonly #running = new Map<string, boolean>()
+  readonly #running = new Map<string, SimulatedRun>()
+  /** When each sleeping worker wakes. */
+  readonly #wakesAt = new Map<string, number>()
   /** tasks that ended while their worker was disconnected, and report when it is back */
   readonly #endedAway = new Map<string, (() => void)[]>()
   readonly #slots = new Map<string, Slots>()
-  /** How the app's result checker would classify each result hash. */
-  readonly #resultKinds = new Map<string, ResultKind>()
-  readonly #resultCheckerIsBroken: boolean
-  /** `WorkerBehaviour.bits` for reference runs. */
-  readonly #bits: string | undefined
   /** Verdicts of all result checks. */
   readonly resultChecks: string[] = []
 
@@ -84,24 +95,22 @@ export class SimulatedNetwork {
 
   constructor(
     seed: number,
-    options: Pick<CoordinatorConfig, 'ownOnly'> & {
-      platforms?: readonly string[]
-      trusted?: readonly string[]
-      fetchMs?: number
-      incarnation?: number
-      unchecked?: boolean
-      erratic?: (chunk: number) => boolean
-      numericClass?: string
-      brokenResultChecker?: boolean
-      bits?: string
-      keepJobsMs?: number
-      onBatch?: (writes: readonly Write[]) => void
-    } = {}
+    options: Pick<CoordinatorConfig, 'ownOnly'> &
+      IoOptions & {
+        platforms?: readonly string[]
+        trusted?: readonly string[]
+        incarnation?: number
+        unchecked?: boolean
+        numericClass?: string
+        keepJobsMs?: number
+        onBatch?: (writes: readonly Write[]) => void
+        onRun?: (run: SimulatedRun) => void
+      } = {}
   ) {
-    this.#bits = options.bits
-    this.#resultCheckerIsBroken = options.brokenResultChecker === true
+    this.#longTaskMs = options.longTaskMs
+    this.#onRun = options.onRun ?? (() => undefined)
+    this.#io = new SimulatedCoordinatorIo(this, options, key => this.#disk.get(key))
     this.#onBatch = options.onBatch ?? (() => undefined)
-    this.#fetchMs = options.fetchMs ?? 5
     this.#unchecked = options.unchecked === true
     this.#erratic = options.erratic ?? (() => false)
     this.random = new SeededRandom(seed)
@@ -132,35 +141,7 @@ export class SimulatedNetwork {
   }
 
   addWorker(name: string, behaviour: WorkerBehaviour): void {
-    const hardware = {
-      cores: behaviour.cores ?? 4,
-      cpuModel: 'sim',
-      arch: 'x64',
-      platform: 'linux',
-      memoryMiB: 8192,
-      memoryAvailableMiB: 8192,
-      diskFreeMiB: 10_000,
-      gpus: []
-    }
-    this.takeWorker(
-      name,
-      initialWorkerState(
-        namedSigner(name),
-        {
-          slots: behaviour.slots ?? 1,
-          priceLevel: behaviour.priceLevel ?? 1000,
-          isolation: 'namespaces',
-          operator: behaviour.operator ?? '',
-          hardware,
-          memoryMiB: 8192,
-          cores: hardware.cores,
-          creditLimit: BASE_CREDIT,
-          numericClass: behaviour.numericClass ?? ''
-        },
-        { platforms: [behaviour.platform ?? 'wasm'], runtimes: [], egress: false, pinsCpus: true }
-      ),
-      behaviour
-    )
+    this.takeWorker(name, newWorkerState(name, behaviour), behaviour)
   }
 
   /** Connects a worker that may have worked for this coordinator before. */
@@ -172,16 +153,47 @@ export class SimulatedNetwork {
       this.reconnect(name)
       for (const end of this.#endedAway.get(name)?.splice(0) ?? []) end()
     })
-    if (behaviour.diesAt !== undefined) {
-      this.#at(behaviour.diesAt, () => {
-        const worker = this.workers.get(name)
-        if (worker !== undefined) worker.alive = false
-        this.onCoordinator({ kind: 'peer-down', peer: name })
-      })
-    }
+    if (behaviour.diesAt !== undefined) this.#at(behaviour.diesAt, () => this.kill(name))
+  }
+
+  /** Ends a worker without notice. */
+  kill(name: string): void {
+    const worker = this.workers.get(name)
+    if (worker !== undefined) worker.alive = false
+    for (const [key, run] of this.#running) if (run.worker === name) this.#cancel(key)
+    this.#disconnect(name)
+  }
+
+  /** Suspends a worker's machine: its connection ends, and its tasks continue afterwards. */
+  sleep(name: string, ms: number): void {
+    const worker = this.workers.get(name)
+    if (worker?.alive !== true) return
+    this.onWorker(name, { kind: 'peer-down', peer: COORDINATOR })
+    this.workers.delete(name)
+    this.#disconnect(name)
+    for (const run of this.#running.values()) if (run.worker === name) run.endsAt += ms
+    this.#slots.get(name)?.postpone(this.now, ms)
+    this.#wakesAt.set(name, this.now + ms)
+    this.#later(ms, () => {
+      this.#wakesAt.delete(name)
+      this.workers.set(name, worker)
+      this.onWorker(name, { kind: 'tick' })
+      this.reconnect(name)
+    })
+  }
+
+  /** Runs a step of a scenario at this virtual time. */
+  schedule(at: number, step: () => void): void {
+    this.#at(at, step)
+  }
+
+  #disconnect(name: string): void {
+    this.noteBusy()
+    this.onCoordinator({ kind: 'peer-down', peer: name })
   }
 
   reconnect(name: string): void {
+    this.noteBusy()
     const network = this.workers.get(name)?.behaviour.network
     this.onCoordinator({ kind: 'peer-up', peer: name, role: 'worker', ...(network === undefined ? {} : { network }) })
     this.onWorker(name, { kind: 'peer-up', peer: COORDINATOR, role: 'coordinator' })
@@ -220,7 +232,7 @@ export class SimulatedNetwork {
   }
 
   #tickOnce(): void {
-    if (!this.#ticking) this.#tick()
+    if (!this.#ticking) this.#tick(TICK_MS)
     this.#ticking = true
   }
 
@@ -228,14 +240,22 @@ export class SimulatedNetwork {
     while (!done()) {
       const { next } = this.#events
       if (next === undefined || next.at > end) {
-        this.now = end
+        this.#advanceTo(end)
         return
       }
       this.#events.take()
-      this.now = Math.max(this.now, next.at)
+      this.#advanceTo(Math.max(this.now, next.at))
       next.run()
       this.#check()
     }
+  }
+
+  #advanceTo(at: number): void {
+    if (this.#longTaskMs !== undefined && at - this.now > TICK_MS) {
+      const connected = [...this.workers].flatMap(([name, { alive, state }]) => (alive ? [[name, state] as const] : []))
+      skipKeepAlives(this.coordinator, new Map(connected), at - this.now, this.#longTaskMs)
+    }
+    this.now = at
   }
 
   earned(worker: string): bigint {
@@ -254,7 +274,7 @@ export class SimulatedNetwork {
       const accepted = stored === undefined ? value : resultHash({ exitCode: 0, files: RESULTS.decode(stored) })
       if (accepted === undefined) return state === 'DECIDED' ? [index] : []
       const right = resultHash({ exitCode: 0, files: [fileOf(index, false, '')] })
-      return accepted === right || this.#resultKinds.get(accepted) === 'right' ? [] : [index]
+      return accepted === right || this.#io.resultKinds.get(accepted) === 'right' ? [] : [index]
     })
   }
 
@@ -272,12 +292,13 @@ export class SimulatedNetwork {
       this.#send(`to ${peer}`, message, copy => {
         this.onWorker(peer, { kind: 'message', peer: COORDINATOR, message: copy })
       })
-    for (const effect of turn.effects) this.#coordinatorEffect(effect)
+    for (const effect of turn.effects) this.#io.run(effect)
   }
 
   onWorker(name: string, event: WorkerEvent): void {
     const worker = this.workers.get(name)
     if (worker === undefined || !worker.alive) return
+    this.#idleSince.delete(name)
     const turn = new WorkerTurn(worker.state, this.now)
     handleWorkerEvent(turn, event)
     finishWorkerTurn(turn)
@@ -296,6 +317,8 @@ export class SimulatedNetwork {
   #fromWorker(name: string, message: Message): void {
     if (message.heartbeat !== undefined && this.workers.get(name)?.behaviour.isSilent?.() === true)
       message.heartbeat.live = []
+    if (message.offer !== undefined && this.workers.get(name)?.behaviour.isOfRelease6 === true)
+      delete message.offer.acceptsRandomRounding
     const attempt = message.reveal?.attempt
     const lost = this.#lostReveals.get(name) ?? 0
     if (attempt === undefined || lost >= (this.workers.get(name)?.behaviour.losesReveals ?? 0)) {
@@ -309,81 +332,35 @@ export class SimulatedNetwork {
     })
   }
 
-  /** Fetch time from the fastest source. */
-  #timeToFetch({ value, from }: { readonly value: string; readonly from: readonly string[] }): number {
-    const times = from.map(peer => this.workers.get(peer)?.behaviour.sendsMs ?? 0)
-    return this.#fetchMs + (this.#fetched.has(value) ? 0 : Math.min(...times))
-  }
-
-  #coordinatorEffect(effect: CoordinatorEffect): void {
-    if (effect.kind === 'note') this.notes.push(effect.text)
-    if (effect.kind === 'run-reference') {
-      const { attempt } = effect
-      const own = fileOf(attempt.chunk, this.#erratic(attempt.chunk), `${COORDINATOR}/${attempt.epoch}`)
-      const files = [this.#bits === undefined ? own : fileOf(attempt.chunk, true, `bits ${this.#bits}`)]
-      this.#resultKinds.set(resultHash({ exitCode: 0, files }), 'right')
-      const outcome = { ok: true, value: resultHash({ exitCode: 0, files }), files } as const
-      this.#later(500, () => this.onCoordinator({ kind: 'reference-done', attempt, outcome }))
-    } else if (effect.kind === 'fetch-results') {
-      const unavailableAt = effect.from.filter(peer => {
-        const worker = this.workers.get(peer)
-        return worker?.alive !== true || worker.behaviour.withholds === true
-      })
-      const { jobId, chunk, value } = effect
-      const stored = unavailableAt.length < effect.from.length
-      const stops = this.#stopped.get(`${jobId}/${chunk}/${value}`)
-      this.#later(this.#timeToFetch(effect), () => {
-        if (this.#stopped.get(`${jobId}/${chunk}/${value}`) !== stops) return
-        if (stored) this.#fetched.add(value)
-        this.onCoordinator({ kind: 'results-stored', jobId, chunk, value, stored, unavailableAt })
-      })
-    } else if (effect.kind === 'stop-fetch') {
-      this.#stopped.set(`${effect.jobId}/${effect.chunk}/${effect.value}`, effect)
-    } else if (effect.kind === 'check-results') {
-      const { jobId, chunk, results } = effect
-      const values = results.map(({ value }) => value)
-      const unavailableAt = results
-        .flatMap(({ from }) => from)
-        .filter(peer => this.workers.get(peer)?.alive === false || this.workers.get(peer)?.behaviour.withholds === true)
-      const kinds = values.map(value => this.#resultKinds.get(value) ?? 'wrong')
-      const judged = judgeResults(
-        findJob(this.coordinator, jobId),
-        this.#resultCheckerIsBroken ? ['unreadable'] : kinds
-      )
-      this.resultChecks.push(judged.verdict)
-      this.#later(Math.max(...results.map(result => this.#timeToFetch(result))), () => {
-        const found = unavailableAt.length > 0 ? {} : judged
-        this.onCoordinator({ kind: 'results-checked', jobId, chunk, values, unavailableAt, ...found })
-      })
-    } else if (effect.kind === 'read-paid') {
-      const read = paidRead(effect, key => this.#disk.get(key))
-      this.#later(5, () => this.onCoordinator(read))
-    } else if (effect.kind === 'assemble') {
-      this.#later(5, () => {
-        this.onCoordinator({ kind: 'assembled', jobId: effect.jobId, outputs: 0 })
-      })
-    }
-  }
-
   #workerEffect(name: string, behaviour: WorkerBehaviour, effect: WorkerEffect): void {
-    if (effect.kind === 'cancel') this.#running.set(`${name}/${effect.key}`, false)
+    if (effect.kind === 'cancel') this.#cancel(`${name}/${effect.key}`)
     if (effect.kind !== 'run') return
-    const { chunk, jobId } = effect.task.id
+    const { id } = effect.task
     const key = `${name}/${effect.key}`
-    this.#running.set(key, true)
-    this.executions.set(`${jobId}/${chunk}`, (this.executions.get(`${jobId}/${chunk}`) ?? 0) + 1)
+    const ms = taskMsOf(behaviour, id.jobId)
+    const run: SimulatedRun = { worker: name, id, ms, endsAt: (this.#slots.get(name) as Slots).take(this.now, ms) }
+    this.#running.set(key, run)
+    this.#onRun(run)
+    this.executions.set(`${id.jobId}/${id.chunk}`, (this.executions.get(`${id.jobId}/${id.chunk}`) ?? 0) + 1)
     const end = (): void => {
-      if (this.#running.get(key) !== true) return
+      if (this.#running.get(key) !== run) return
+      if (run.endsAt > this.now) return this.#at(run.endsAt, end)
       if (!this.workers.has(name)) return void this.#endedAway.set(name, [...(this.#endedAway.get(name) ?? []), end])
+      this.#running.delete(key)
+      this.noteBusy()
       if (behaviour.asksForPay === true) this.#fromWorker(name, { settleRequest: {} })
-      this.onWorker(name, {
-        kind: 'task-done',
-        key: effect.key,
-        result: this.#resultOf(name, behaviour, effect.task.id),
-        content: []
-      })
+      run.result = this.#resultOf(name, behaviour, id)
+      this.onWorker(name, { kind: 'task-done', key: effect.key, result: run.result, content: [] })
     }
-    this.#at((this.#slots.get(name) as Slots).take(this.now, taskMsOf(behaviour, jobId)), end)
+    this.#at(run.endsAt, end)
+  }
+
+  #cancel(key: string): void {
+    const run = this.#running.get(key)
+    if (run === undefined) return
+    this.#running.delete(key)
+    run.leftMs = Math.min(run.ms, Math.max(0, run.endsAt - (this.#wakesAt.get(run.worker) ?? this.now)))
+    if (this.#longTaskMs !== undefined) this.#slots.get(run.worker)?.release(run.endsAt)
   }
 
   #resultOf(name: string, behaviour: WorkerBehaviour, { jobId, chunk, epoch }: AttemptId): TaskResult {
@@ -406,7 +383,7 @@ export class SimulatedNetwork {
       : [fileOf(chunk, lie, behaviour.coalition ?? `${name}/${epoch}`)]
     const bits = behaviour.bits === undefined || lie ? own : [fileOf(chunk, true, `bits ${behaviour.bits}`)]
     const files = behaviour.shows?.(bits) ?? bits
-    this.#resultKinds.set(
+    this.#io.resultKinds.set(
       resultHash({ exitCode: 0, files }),
       behaviour.garbles === true ? 'unreadable' : !lie ? 'right' : behaviour.missesNarrowly === true ? 'near' : 'wrong'
     )
@@ -431,12 +408,35 @@ export class SimulatedNetwork {
     }
   }
 
-  #tick(): void {
-    this.#later(250, () => {
+  #tick(afterMs: number): void {
+    const id = ++this.#nextTick
+    this.#later(afterMs, () => {
+      if (id !== this.#nextTick) return
+      const taskMs = this.#longTaskMs
+      if (taskMs === undefined) {
+        this.onCoordinator({ kind: 'tick' })
+        for (const name of this.workers.keys()) this.onWorker(name, { kind: 'tick' })
+        return this.#tick(TICK_MS)
+      }
+      // a gap between ticks would look like a pause of the process
+      if (this.coordinator.tickedAt !== undefined) this.coordinator.tickedAt = this.now
       this.onCoordinator({ kind: 'tick' })
-      for (const name of this.workers.keys()) this.onWorker(name, { kind: 'tick' })
-      this.#tick()
+      for (const name of this.workers.keys()) {
+        if (this.now - (this.#idleSince.get(name) ?? -Infinity) < taskMs / 10) continue
+        this.onWorker(name, { kind: 'tick' })
+        this.#idleSince.set(name, this.now)
+      }
+      this.#tick(tickIntervalMs(this.now - this.#busyAt, taskMs))
     })
+  }
+
+  /** Ticks follow sooner again, unless the next is due soon anyway. */
+  noteBusy(): void {
+    if (this.#longTaskMs === undefined || !this.#ticking) return
+    const intervalMs = tickIntervalMs(0, this.#longTaskMs)
+    if (this.now - this.#busyAt < intervalMs) return
+    this.#busyAt = this.now
+    this.#tick(intervalMs)
   }
 
   #later(ms: number, run: () => void): void {

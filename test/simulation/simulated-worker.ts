@@ -1,7 +1,9 @@
 import { type FileRef, resultHash } from '../../src/model/files.ts'
 import { RAN, RAN_IN_CONTAINER } from './jobs.ts'
 import { createHash } from 'node:crypto'
-import type { TaskResult } from '../../src/worker/state.ts'
+import { BASE_CREDIT, lenderCredit } from '../../src/ledger/payment-channel.ts'
+import { initialWorkerState, type TaskResult, type WorkerState } from '../../src/worker/state.ts'
+import { namedSigner } from '../support/signer.ts'
 
 /** What a worker knows of a task it runs. */
 export interface SimulatedTask {
@@ -18,6 +20,10 @@ export interface WorkerBehaviour {
   readonly claimsMs?: number
   /** Concurrent tasks; others queue. If unset, it offers one slot but runs all leased tasks concurrently. */
   readonly slots?: number
+  /** It has joined with `lend`, which gives the lab more credit. */
+  readonly isLender?: boolean
+  /** Like workers up to 0.6, it does not announce that it accepts a draw without an audit. */
+  readonly isOfRelease6?: boolean
   /** default 4 */
   readonly cores?: number
   /** Returns wrong results, always or for selected tasks. */
@@ -67,6 +73,34 @@ export interface WorkerBehaviour {
   readonly priceLevel?: number
 }
 
+export function newWorkerState(name: string, behaviour: WorkerBehaviour): WorkerState {
+  const hardware = {
+    cores: behaviour.cores ?? 4,
+    cpuModel: 'sim',
+    arch: 'x64',
+    platform: 'linux',
+    memoryMiB: 8192,
+    memoryAvailableMiB: 8192,
+    diskFreeMiB: 10_000,
+    gpus: []
+  }
+  return initialWorkerState(
+    namedSigner(name),
+    {
+      slots: behaviour.slots ?? 1,
+      priceLevel: behaviour.priceLevel ?? 1000,
+      isolation: 'namespaces',
+      operator: behaviour.operator ?? '',
+      hardware,
+      memoryMiB: 8192,
+      cores: hardware.cores,
+      creditLimit: behaviour.isLender === true ? lenderCredit(behaviour.slots ?? 1) : BASE_CREDIT,
+      numericClass: behaviour.numericClass ?? ''
+    },
+    { platforms: [behaviour.platform ?? 'wasm'], runtimes: [], egress: false, pinsCpus: true }
+  )
+}
+
 /** One worker's slots. Without a count, tasks never queue. */
 export class Slots {
   readonly #freeAt: number[]
@@ -82,6 +116,17 @@ export class Slots {
     const endsAt = Math.max(now, this.#freeAt[first] ?? 0) + taskMs
     this.#freeAt[first] = endsAt
     return endsAt
+  }
+
+  /** Frees the slot of a cancelled task. */
+  release(endsAt: number): void {
+    const slot = this.#freeAt.indexOf(endsAt)
+    if (slot >= 0) this.#freeAt[slot] = 0
+  }
+
+  /** Delays the tasks of a machine that sleeps. */
+  postpone(now: number, ms: number): void {
+    for (const [slot, at] of this.#freeAt.entries()) if (at > now) this.#freeAt[slot] = at + ms
   }
 }
 

@@ -46,6 +46,25 @@ describe('the audit draw', () => {
     )
   })
 
+  it('verifies when the number of audits is rounded at random', () => {
+    fc.assert(
+      fc.property(commitments, rate, (all, share) => {
+        const { lots, members, numbers } = batchOf(all)
+        const drawn = [...drawAudits(numbers, share, 'random')]
+        expect(Math.abs(drawn.length - share * all.length)).toBeLessThan(1)
+        expect(drawProblem(members, lots, drawn, RATES)).toBeUndefined()
+      })
+    )
+  })
+
+  it.each([1, 6, 30])('audits batches of %i at the rate, whatever the worker commits to', size => {
+    const all = Array.from({ length: size }, (_, i) => new Uint8Array(32).fill(i))
+    let audits = 0
+    for (let seed = 0; seed < 4000; seed++)
+      audits += drawAudits(batchOf(all, String(seed)).numbers, 0.05, 'random').size
+    expect(audits / (4000 * size)).toBeCloseTo(0.05, 1.7)
+  })
+
   it('fails verification with a swapped result, a forged random value or a wrong rate', () => {
     fc.assert(
       fc.property(
@@ -79,7 +98,8 @@ describe('the audit draw', () => {
               RATES
             )
           ).toMatch(/may be/)
-          expect(drawProblem(members, lots, [], RATES)).toMatch(/may be/)
+          if (drawAudits(numbers, RATES.min, 'random').size > 0)
+            expect(drawProblem(members, lots, [], RATES)).toMatch(/may be/)
           expect(drawProblem(members, lots.slice(1), drawn, RATES)).toMatch(/secrets for/)
         }
       )

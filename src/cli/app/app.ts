@@ -1,4 +1,5 @@
 import { basename, resolve } from 'node:path'
+import { LOCAL_IMAGE_PREFIX, readRecipe } from '../../runtime/images/recipes/recipe.ts'
 import { Argument, type Command, Option } from 'commander'
 import { findCoordinator, ifCoordinatorRunning, noteRemoteCoordinator } from '../../sdk/client/connect.ts'
 import { type BlockDirectory, readBlock } from '../../data/blocks/block-directory.ts'
@@ -190,7 +191,8 @@ async function createLike(name: string, dir: string, command: NewCommand): Promi
 
 async function validate(noun: Noun, dir: string, command: CommandOptions): Promise<void> {
   const { block } = await readDirectory(noun, dir)
-  const { name, version, type, platform, entrypoint } = block.manifest
+  const { name, version, type, platform, entrypoint, platform_config: config } = block.manifest
+  if (config.container?.startsWith(LOCAL_IMAGE_PREFIX) === true) await readRecipe(dir)
   printResult(
     command.output,
     block,

@@ -1,3 +1,4 @@
+import { STAGING_COST } from '../../model/direct.ts'
 import { findCoordinator, noteRemoteCoordinator } from '../../sdk/client/connect.ts'
 import type { JobCosts } from '../../coordinator/reports/costs.ts'
 import type { AwardedView, Explanation } from '../../coordinator/reports/explain.ts'
@@ -75,6 +76,8 @@ function planLines(plan: JobPlan, uploadMs: number): string[] {
     )
   if (plan.placed) lines.push(`  time        ${totalTimeText(plan, uploadMs)}`)
   if (plan.egress !== undefined) lines.push(...egressLines(plan.egress))
+  lines.push(...(plan.warnings ?? []).map(text => `  warning     ${text}`))
+  if (plan.refusal !== undefined) lines.push(`  refused     ${plan.refusal.message}; ${plan.refusal.remedy ?? ''}`)
   if (missing === undefined) return lines
   lines.push(`  why         ${reasonText(missing.reason)}`)
   if (missing.lacks.length > 0)
@@ -88,6 +91,7 @@ function egressLines({ isDirect, inputBytes, bytes, refusal }: NonNullable<JobPl
   return [
     `  egress      about ${formatBytes(bytes.typical)}${range}, for ${formatBytes(inputBytes)} of input` +
       (isDirect ? '; it runs as with --direct' : ''),
+    ...(isDirect ? [`  staging     ${STAGING_COST}`] : []),
     ...(refusal === undefined ? [] : [`  disk        ${refusal.message}; ${refusal.remedy ?? ''}`])
   ]
 }

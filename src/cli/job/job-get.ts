@@ -72,8 +72,10 @@ async function getOutput(client: Nightshift, id: string, command: GetCommand): P
   return EXIT.jobFailed
 }
 
+const fromText = ({ inputPath }: ChunkView): string => (inputPath === undefined ? '' : `, from ${inputPath}`)
+
 async function getInput(client: Nightshift, chunk: ChunkView, command: GetCommand): Promise<void> {
-  const { jobId, chunk: index, environment, app, input } = chunk
+  const { jobId, chunk: index, environment, app, input, inputPath } = chunk
   if ((await client.jobs.get(jobId)).isCommandJob === true)
     throw new NightshiftError('NS_E_JOB_STATE', `job ${jobId} read its input where it is, and stored none`, {
       remedy: 'leave out --input'
@@ -81,8 +83,8 @@ async function getInput(client: Nightshift, chunk: ChunkView, command: GetComman
   const { data, params } = await saveInput(TERMINAL, client, chunk, command.out)
   printResult(
     command.output,
-    { id: jobId, chunk: index, app, data, params, environment },
-    `${data} (${formatBytes(input.size)}) and ${params} are what ${app} was given as chunk ${index}`,
+    { id: jobId, chunk: index, inputPath, app, data, params, environment },
+    `${data} (${formatBytes(input.size)}) and ${params} are what ${app} was given as chunk ${index}${fromText(chunk)}`,
     `  try an app on it as a worker would: nightshift app test DIR --chunk ${jobId}/${index}`
   )
 }
@@ -96,7 +98,7 @@ async function getChunkResult(client: Nightshift, chunk: ChunkView, command: Get
   requireUnchanged(result ?? [])
   printResult(
     command.output,
-    { id: jobId, chunk: index, state, out, files: result ?? null, error },
+    { id: jobId, chunk: index, inputPath: chunk.inputPath, state, out, files: result ?? null, error },
     result === undefined
       ? `chunk ${index} is ${state} and has no result of its own here; its logs are in ${logs}`
       : `${counted(result.length, 'file')} in ${results}, logs in ${logs}`

@@ -257,6 +257,7 @@ async function tasks(
     time: ({ usage }) => (usage === undefined ? '' : `${(usage.wallMs / 1000).toFixed(2)} s`),
     cpu: ({ usage }) => (usage === undefined ? '' : `${(usage.cpuMs / 1000).toFixed(2)} s`),
     memory: ({ usage }) => (usage === undefined ? '' : formatBytes(usage.peakMemoryBytes)),
+    input: task => task.inputPath ?? '',
     why: task => task.reason?.text ?? ''
   })
   const end = offset + page.length

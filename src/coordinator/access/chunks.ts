@@ -4,6 +4,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import type { JobError } from '../../model/job.ts'
 import { awaitsIngest } from '../../model/pending-hash.ts'
+import { inputPathOf } from '../../model/result-names.ts'
 import type { BlobRef } from '../../model/services.ts'
 import { CHUNK_STEPS } from '../../model/states.ts'
 import type { Limits } from '../../model/task.ts'
@@ -27,6 +28,8 @@ export interface ChunkView {
   readonly app: string
   /** content of `data.bin`; `isHere` if it can be downloaded */
   readonly input: BlobRef & { readonly isHere: boolean }
+  /** the input file that it came from, if it is one */
+  readonly inputPath?: string | undefined
   readonly environment: EnvironmentInput
   readonly timeoutMs: number
   /** whether an app on a stock python image runs in python-wasm */
@@ -68,6 +71,7 @@ export async function viewChunk(io: CoordinatorIo, record: JobRecord, index: num
     state: chunk.state,
     app: `${name}@${version}`,
     input: { sha256, size, isHere: isTheirs && (isInBucket || (await io.blobs.has(sha256))) },
+    inputPath: inputPathOf(spec, chunk),
     environment: chunkEnvironment({ ...record, spec }, index, sha256),
     timeoutMs: appLimits(spec).wallMs,
     allowWasm: spec.config.allowWasm,
@@ -78,7 +82,7 @@ export async function viewChunk(io: CoordinatorIo, record: JobRecord, index: num
   }
 }
 
-export type AttemptView = ReturnType<typeof attemptViews>[number]
+export type AttemptView = ReturnType<typeof attemptViews>[number] & Pick<ChunkView, 'inputPath'>
 
 export function attemptViews(chunk: Chunk) {
   return chunk.attempts.map(attempt => ({

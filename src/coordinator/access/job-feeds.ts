@@ -1,6 +1,7 @@
 import type { ChunkResult } from '../../model/block.ts'
 import { asNightshiftError } from '../../model/errors.ts'
 import type { JobView } from '../../model/job.ts'
+import { inputPathOf } from '../../model/result-names.ts'
 import { jobEnded } from '../../model/states.ts'
 import { rest } from '../../util/time-slicing.ts'
 import type { CoordinatorIo } from '../io/coordinator-io.ts'
@@ -88,11 +89,11 @@ export async function* acceptedResults(io: CoordinatorIo, job: Job, signal: Abor
       if (fresh.length > 0) await io.flushed()
       let read: ChunkResult[] = []
       let listed = 0
-      for (const { index, epoch } of fresh) {
+      for (const { index, epoch, input } of fresh) {
         const files = await RESULTS.get(io.store, [id, index])
         if (files === undefined) continue
         seen.set(index, epoch)
-        read.push({ chunk: index, files })
+        read.push({ chunk: index, inputPath: inputPathOf(job.record.spec, { index, input }), files })
         listed += files.length + 1
         if (listed < GRANT_BATCH_FILES) continue
         yield* await grantAccess(read)

@@ -1,11 +1,19 @@
 import { Limiter } from '../../util/limits/limiter.ts'
 import { createSemaphore } from '../../util/limits/semaphore.ts'
 import type { ChunkResult } from '../../model/block.ts'
-import { isPassthrough } from '../../model/direct.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
-import type { AssemblyChange, Submission, JobSettings, JobSpec, JobSummary, JobView } from '../../model/job.ts'
+import {
+  type AssemblyChange,
+  isBuiltin,
+  type Submission,
+  type JobSettings,
+  type JobSpec,
+  type JobSummary,
+  type JobView
+} from '../../model/job.ts'
 import { predecessorGone, type Readiness } from '../../model/pipeline.ts'
+import { checkResultNames, inputPathOf } from '../../model/result-names.ts'
 import type { BlobRef } from '../../model/services.ts'
 import { jobEnded, jobFinal, type JobState } from '../../model/states.ts'
 import { chunkTaskId } from '../../model/task.ts'
@@ -14,8 +22,8 @@ import { openAttempts } from '../attempt.ts'
 import type { CoordinatorIo } from '../io/coordinator-io.ts'
 import { jobDiskUsage } from '../io/content/job-content.ts'
 import type { LogLine } from '../io/job-logs.ts'
-import { listForPlan, planEgress } from '../io/buckets/egress.ts'
-import { countChunks, countObjects } from '../io/partition.ts'
+import { planEgress, surveyPlaces } from '../io/buckets/egress.ts'
+import { countChunks, countListed } from '../io/partition.ts'
 import {
   requireUnusedId,
   resolveAssembly,
@@ -74,7 +82,7 @@ export class JobAccess {
   }
 
   async submit(request: Submission, submitter?: Submitter): Promise<JobView> {
-    const record = await resolveJobRequest(this.#io, request, submitter)
+    const record = await this.#resolve(request, submitter)
     submitter?.requireRight?.()
     const { reserve } = this.#io
     const bytes = JSON.stringify(record.spec).length
@@ -82,6 +90,12 @@ export class JobAccess {
       await this.#submitLocks.run(record.id, async () => await this.#begin(record))
     })
     return this.get(record.id)
+  }
+
+  async #resolve(request: Submission, submitter?: Submitter): Promise<JobRecord> {
+    const record = await resolveJobRequest(this.#io, request, submitter)
+    checkResultNames(record.spec, record.spec.source)
+    return record
   }
 
   async #begin(record: JobRecord): Promise<void> {
@@ -101,7 +115,7 @@ export class JobAccess {
     chunks: number | undefined,
     signal: AbortSignal
   ): Promise<JobPlan> {
-    const record = await resolveJobRequest(this.#io, request, submitter)
+    const record = await this.#resolve(request, submitter)
     const { inputFrom } = record.spec
     if (inputFrom !== undefined) {
       if (this.record(inputFrom)?.state !== 'COMPLETED')
@@ -112,11 +126,11 @@ export class JobAccess {
     }
     const { clock, state } = this.#io
     const startedAt = clock.now()
-    const listed = await listForPlan(this.#io, record, signal)
+    const { input, ...found } = await surveyPlaces(this.#io, record, signal)
     const { hashes, ...counted }: Awaited<ReturnType<typeof countChunks>> =
-      listed !== undefined && isPassthrough(record.spec.partitioner)
-        ? countObjects(listed.files)
-        : await countChunks(this.#io, record, chunks, signal)
+      input === undefined || isBuiltin(record.spec.partitioner, 'params')
+        ? await countChunks(this.#io, record, chunks, signal)
+        : countListed(record.spec, input.files, chunks)
     const job = newJob(record)
     const reuse = await planReuse(this.#io, job, hashes, signal)
     const all = { ...counted, tookMs: clock.now() - startedAt }
@@ -126,8 +140,10 @@ export class JobAccess {
       ...plan,
       chunks: all,
       ...(reuse && { reuse }),
-      ...(listed && { egress: await planEgress(this.#io, record, listed, plan.executions) }),
-      ...(count === 0 ? { placed: true } : missing && { missing })
+      ...(input?.isInBucket === true && { egress: await planEgress(this.#io, record, input, plan.executions) }),
+      ...(count === 0 ? { placed: true } : missing && { missing }),
+      ...found,
+      ...(found.refusal && { placed: false })
     }
   }
 
@@ -332,11 +348,13 @@ export class JobAccess {
   ): Promise<{ readonly tasks: readonly AttemptView[]; readonly total: number }> {
     const tasks: AttemptView[] = []
     let total = 0
-    for await (const chunk of this.#chunks(this.#find(id))) {
+    const job = this.#find(id)
+    for await (const chunk of this.#chunks(job)) {
       signal.throwIfAborted()
       for (const view of attemptViews(chunk)) {
         if (state !== undefined && view.state.toLowerCase() !== state.toLowerCase()) continue
-        if (total >= offset && tasks.length < limit) tasks.push(view)
+        if (total >= offset && tasks.length < limit)
+          tasks.push({ ...view, inputPath: inputPathOf(job.record.spec, chunk) })
         total++
       }
     }

@@ -17,6 +17,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { countImpliedDirs, type FileRef, totalSize } from '../../model/files.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { checkRelativePath } from '../../model/paths.ts'
+import { resultNamer } from '../../model/result-names.ts'
 import type { InputFile, Task } from '../../model/task.ts'
 import { collectBytes } from '../../util/byte-queue.ts'
 import type { Job } from '../job-state.ts'
@@ -158,10 +159,17 @@ export function resultSet(io: CoordinatorIo, job: Job): ResultSet {
 async function* readResults(io: CoordinatorIo, job: Job): AsyncGenerator<ChunkResult> {
   const { id, spec } = job.record
   const tests = [...(spec.earlier ?? []), spec].map(({ app }) => ignoredFileTest({ ...spec, app }))
+  const named = resultNamer(spec)
   for await (const [index, files] of RESULTS.entries(io.store, id)) {
     const chunk = Number.parseInt(index, 16)
     const ofChunk = [tests[job.chunks[chunk]?.app ?? 0], tests.at(-1)]
-    yield { chunk, files: files.filter(({ path }) => !ofChunk.some(isIgnored => isIgnored?.(path))) }
+    yield {
+      chunk,
+      files: named(
+        chunk,
+        files.filter(({ path }) => !ofChunk.some(isIgnored => isIgnored?.(path)))
+      )
+    }
   }
 }
 

@@ -19,6 +19,9 @@ import type { CoordinatorIo } from './coordinator-io.ts'
 const MAX_LISTED = { start: 1000, delivery: 100_000 } as const
 const CONCURRENCY = 8
 
+/** Runs a request. A plan does not retry. */
+export type RequestRunner = typeof withRemoteRetries
+
 /** A job's destination in a bucket. Paths are relative to it. */
 export class Destination {
   readonly #io: CoordinatorIo
@@ -26,13 +29,22 @@ export class Destination {
   readonly #objects: BucketObjects
   readonly #name: string
   readonly #signal: AbortSignal
+  readonly #attempt: RequestRunner
   /** the job's input and output there */
   readonly #known = new Map<string, DestinationObject>()
   /** the other objects, as far as they were listed */
   #others = new Set<string>()
   #isListingCut = false
 
-  private constructor(io: CoordinatorIo, record: JobRecord, objects: BucketObjects, name: string, signal: AbortSignal) {
+  private constructor(
+    io: CoordinatorIo,
+    record: JobRecord,
+    objects: BucketObjects,
+    name: string,
+    signal: AbortSignal,
+    attempt: RequestRunner
+  ) {
+    this.#attempt = attempt
     this.#io = io
     this.#record = record
     this.#objects = objects
@@ -41,11 +53,16 @@ export class Destination {
   }
 
   /** Undefined unless the job writes to a bucket. */
-  static async open(io: CoordinatorIo, record: JobRecord, signal: AbortSignal): Promise<Destination | undefined> {
+  static async open(
+    io: CoordinatorIo,
+    record: JobRecord,
+    signal: AbortSignal,
+    attempt = withRemoteRetries
+  ): Promise<Destination | undefined> {
     const { dataDestination } = record.spec
     if (!isBucket(dataDestination)) return undefined
     const { store, name } = await io.openPlace(record, dataDestination)
-    return store.objects && new Destination(io, record, store.objects, name, signal)
+    return store.objects && new Destination(io, record, store.objects, name, signal, attempt)
   }
 
   /** Leaves the destination out of an input that surrounds it. If the input lies in the destination, protects it. */
@@ -99,16 +116,25 @@ export class Destination {
     return found !== undefined && found.size === first.size ? inside : []
   }
 
-  /** What the user should know before the job runs. The names of its results are not known yet. */
-  async warnings(): Promise<readonly string[]> {
+  /**
+   * Returns what the user should know before the job runs. The names of its results are not known yet.
+   * @throws NS_E_OUTPUT_UNWRITABLE
+   */
+  async check(): Promise<readonly string[]> {
+    const [signal, what] = [this.#signal, `${this.#name} could not be written`]
+    await this.#attempt(async () => await this.#objects.checkWrite(signal), {
+      code: 'NS_E_OUTPUT_UNWRITABLE',
+      what,
+      signal
+    })
     const inputs = [...this.#known.keys()]
     await this.#list(MAX_LISTED.start)
     const others = [...this.#others]
     const warnings: string[] = []
-    if (inputs.length > 0)
+    if (inputs.length > 0 && this.#record.spec.config.overwriteInput !== true)
       warnings.push(
         `${this.#name} holds the job's input (${someOf(inputs)}); ` +
-          'if a result has the name of an input, the job fails instead of replacing it'
+          'if a result has the name of an input, the job fails unless it has --overwrite-input'
       )
     if (others.length > 0)
       warnings.push(
@@ -126,11 +152,15 @@ export class Destination {
     for await (const page of DESTINATION_OBJECTS.values(this.#io.store, this.#record.id))
       for (const object of page) this.#known.set(object.path, object)
     const inputs = outputs.filter(({ path }) => this.#known.get(path)?.isInput === true).map(({ path }) => path)
-    if (inputs.length > 0)
+    if (inputs.length > 0 && this.#record.spec.config.overwriteInput !== true)
       throw new NightshiftError(
         'NS_E_OUTPUT_UNWRITABLE',
         `nothing was written, because results would replace the job's input in ${this.#name}: ${someOf(inputs)}`,
-        { remedy: `the results are kept; write them elsewhere: ${reuseCommand(this.#record, 'ADDRESS')}` }
+        {
+          remedy:
+            `the results are kept; to replace it, run "nightshift job retry ${this.#record.id} --overwrite-input", ` +
+            `or write them elsewhere: ${reuseCommand(this.#record, 'ADDRESS')}`
+        }
       )
     await this.#list(MAX_LISTED.delivery + outputs.length)
     for (const { path, sha256 } of outputs) {
@@ -174,7 +204,7 @@ export class Destination {
   /** Stores which objects are input, and gives the job its warnings. */
   async checkAtStart(): Promise<void> {
     const { id: jobId } = this.#record
-    const warnings = await this.warnings()
+    const warnings = await this.check()
     await deleteRecords(this.#io, DESTINATION_OBJECTS, jobId, this.#signal)
     await this.#save()
     this.#io.post({ kind: 'destination-checked', jobId, warnings })
@@ -211,6 +241,6 @@ export class Destination {
         if (!(error instanceof NightshiftError)) throw error
         return undefined
       })
-    return await withRemoteRetries(refusable, { code: 'NS_E_OUTPUT_UNWRITABLE', what, signal: this.#signal })
+    return await this.#attempt(refusable, { code: 'NS_E_OUTPUT_UNWRITABLE', what, signal: this.#signal })
   }
 }

@@ -1,5 +1,5 @@
-import { readRemoteFile, withRemoteRetries } from '../../data/sources/remote-stores.ts'
-import type { RemoteFile, RemoteStore, StoredObject } from '../../data/sources/store-types.ts'
+import { readRemoteFile } from '../../data/sources/remote-stores.ts'
+import type { RemoteFile, StoredObject } from '../../data/sources/store-types.ts'
 import type { DataLocation } from '../../model/block.ts'
 import { isPassthrough } from '../../model/direct.ts'
 import { NightshiftError } from '../../model/errors.ts'
@@ -7,6 +7,7 @@ import { type FileRef, totalSize } from '../../model/files.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { checkRelativePath } from '../../model/paths.ts'
 import { LISTED_KEY } from '../../model/pending-hash.ts'
+import { checkResultNames } from '../../model/result-names.ts'
 import { inParallel } from '../../util/in-parallel.ts'
 import type { FetchedInput } from '../events.ts'
 import type { Job } from '../job-state.ts'
@@ -15,6 +16,7 @@ import { writeListing } from './buckets/listing.ts'
 import { readOutputs } from './content/output-list.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { Destination } from './destination.ts'
+import { type InputPlace, listInput } from './list-input.ts'
 import { partsIn, requireJobQuota } from './memory-quota.ts'
 import { acquireUserPermit } from './user-permits.ts'
 
@@ -57,6 +59,7 @@ async function fetchOutputOf(io: CoordinatorIo, fetching: Fetching, from: string
   const outputs = usableAsInput(await readOutputs(io.store, record), from)
   const files = outputs.map(({ path, size, sha256 }) => ({ path, size, sha256 }))
   requireJobQuota(io.state, job, partsIn(files))
+  checkResultNames(job.record.spec, files)
   const objects: (StoredObject | undefined)[] = []
   const storage = io.storage.of(earlier)
   for (const { sha256 } of files) objects.push(await storage.staging?.find(sha256))
@@ -85,7 +88,7 @@ function usableAsInput<T>(outputs: readonly T[], from: string): readonly T[] {
 async function fetchListed(
   io: CoordinatorIo,
   { job, destination, signal }: Fetching,
-  { store, name }: { readonly store: Pick<RemoteStore, 'list' | 'objects'>; readonly name: string }
+  place: InputPlace
 ): Promise<FetchedInput> {
   const { id, user, spec } = job.record
   let release: (() => void) | undefined
@@ -93,15 +96,8 @@ async function fetchListed(
     release ??= await acquireUserPermit(io, `fetch ${user}`, LONG_LISTS_PER_USER, signal)
   }
   try {
-    const retryOptions = { code: 'NS_E_INPUT_UNREADABLE', what: `${name} could not be read`, signal } as const
-    const all = await withRemoteRetries(async () => await store.list(signal, onLongList), retryOptions)
-    if (all.length === 0)
-      throw new NightshiftError('NS_E_INPUT_UNREADABLE', `there is no file at ${name}`, {
-        remedy: 'check the address: "nightshift datasource test" lists what is there'
-      })
-    const { files: listed, warnings } = (await destination?.separateFrom(store.objects, all)) ?? { files: all }
+    const { files: listed, warnings } = await listInput(job.record, place, destination, { signal, onLongList })
     requireJobQuota(io.state, job, partsIn(listed))
-    requireUniquePaths(listed, name)
     const path = { ...(await chooseDataPath(io, job.record, listed, signal)), warnings }
     await destination?.checkAtStart()
     // a job that reuses results needs all hashes first, and a single download shows its progress
@@ -139,21 +135,5 @@ async function download<File extends Pick<RemoteFile, 'path' | 'size'>>(
   } finally {
     step.end()
     content.close()
-  }
-}
-
-/**
- * Chunks refer to their source file by path. With duplicates, a chunk could resolve to the wrong file, still count as
- * stored, and fail every user's jobs that share its hash.
- */
-function requireUniquePaths(files: readonly { readonly path: string }[], location: string): void {
-  const seen = new Set<string>()
-  for (const file of files) {
-    const path = checkRelativePath(file.path)
-    if (seen.has(path))
-      throw new NightshiftError('NS_E_INPUT_UNREADABLE', `${location} has ${path} twice, maybe in two spellings`, {
-        remedy: 'rename one of them, or check the endpoint'
-      })
-    seen.add(path)
   }
 }

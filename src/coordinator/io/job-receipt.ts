@@ -148,12 +148,13 @@ function numberOf(name: string, numbers: Map<string, number>): number {
 /** Every batch, then every chunk, then every output. */
 async function* lines({ record, store }: EndedJob, numbers: Numbers, sums: LineSums): AsyncGenerator<SealedLine> {
   for await (const [id, { worker, draw }] of BATCHES.entries(store, record.id)) {
-    const { results, drawn, passes } = draw
+    const { results, drawn, passes, rounding } = draw
     const line: BatchLine = {
       batch: numberOf(id, numbers.batches),
       worker,
       passes,
       drawn: [...drawn],
+      ...(rounding === undefined ? {} : { rounding }),
       results: results.map(([...result]) => result)
     }
     sums.addBatch()

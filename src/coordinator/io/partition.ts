@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto'
 import { blobInputs } from '../../data/blocks/task-inputs.ts'
 import { chunkFiles, noChunks } from '../../data/blocks/task-files.ts'
-import { builtinEngines } from '../../data/engines/engines.ts'
+import { builtinEngines, partitionerFor } from '../../data/engines/engines.ts'
 import { isolatedPartitioner } from '../../data/engines/process/engine-process.ts'
 import { type Warn, Warnings } from '../../data/engines/warnings.ts'
 import type { Block, ByteRange, ChunkData, ProgramEngine } from '../../model/block.ts'
@@ -142,7 +142,7 @@ export async function countChunks(
     // a plan does not fetch a remote input
     ...(spec.reuse === undefined || spec.dataSource !== undefined ? {} : { hashes: chunks.map(({ sha256 }) => sha256) })
   })
-  const engine = builtinEngines.partitioner(spec.partitioner.builtin, spec.source)
+  const engine = await partitionerFor(spec.partitioner.builtin, blobSource(io.blobs, spec.source))
   if (engine !== undefined && 'program' in engine) {
     const jobId = newJobId(io.random)
     const content = io.locks.openStep(jobId, io.blobs)
@@ -169,10 +169,25 @@ export async function countChunks(
   return counted(found)
 }
 
-/** The chunks of a listing, of which each object is one. */
-export function countObjects(files: readonly { readonly size?: number }[]): ChunkCount {
+/**
+ * The chunks of a remote input, which a plan lists but does not read.
+ * @param files empty if the listing has failed
+ */
+export function countListed(
+  { partitioner, params }: JobSpec,
+  files: readonly { readonly size?: number }[],
+  assumed: number | undefined
+): ChunkCount {
   const bytes = files.reduce((sum, { size = 0 }) => sum + size, 0)
-  return { count: files.length, inputBytes: Math.ceil(bytes / files.length), exact: true }
+  const { n, num_replicas: replicas } = params.partitioner
+  const isReplicated = isBuiltin(partitioner, 'replicate')
+  if (files.length > 0 && (isReplicated || isBuiltin(partitioner, 'passthrough'))) {
+    const count = files.length * (isReplicated ? Number(n ?? replicas) : 1)
+    return { count, inputBytes: Math.ceil(bytes / files.length), exact: true }
+  }
+  const count = assumed ?? Math.max(1, files.length)
+  const why = files.length === 0 ? 'the input was not listed' : 'a plan does not read a remote input; see --chunks'
+  return { count, inputBytes: Math.ceil(bytes / count), exact: false, why }
 }
 
 function checkCount(count: number): void {
@@ -238,7 +253,7 @@ async function* storedChunks(
     yield* await partitionInSandbox(io, job, spec.partitioner.block, content, options)
     return
   }
-  const engine = builtinEngines.partitioner(spec.partitioner.builtin, spec.source)
+  const engine = await partitionerFor(spec.partitioner.builtin, blobSource(io.blobs, spec.source))
   if (engine !== undefined && 'program' in engine) {
     yield* await partitionInSandbox(io, job, engine, content, options)
     return
@@ -253,10 +268,29 @@ async function* storedChunks(
     if (isBuiltin(spec.assembler, builtin)) await io.store.batch([CUTS.put(job.record.id, notes)])
   }
   try {
-    yield* store(content, builtinChunks(io, job.record, builtin, { ...options, note }, step.count), signal)
+    const cut = () => builtinChunks(io, job.record, builtin, { ...options, note }, step.count)
+    yield* store(content, countedFirst(cut, spec), spec.source, signal)
   } finally {
     step.end()
   }
+}
+
+/** Allows for a compressed input, and for a first chunk that is larger than most. */
+const COUNT_MARGIN = 10
+
+/** Storing a million chunks takes minutes. If the first suggests too many, counts them before any is stored. */
+async function* countedFirst(cut: () => AsyncIterable<ChunkData>, spec: JobSpec): AsyncGenerator<ChunkData> {
+  const tinyBytes = Math.min(LIMITS.inlineBytes, (COUNT_MARGIN * totalSize(spec.source)) / LIMITS.chunksPerJob)
+  let [count, isCounting] = [0, isBuiltin(spec.partitioner, 'replicate')]
+  for await (const chunk of cut()) {
+    checkCount(++count)
+    if (isCounting) continue
+    const start = count === 1 ? await head(chunk, tinyBytes) : undefined
+    if (start === undefined) yield chunk
+    else if ('rest' in start) yield Object.assign(start.rest, { file: chunk.file })
+    else isCounting = true
+  }
+  if (isCounting) yield* cut()
 }
 
 /** Disk usage of a chunk record and its copies. Other chunks account for it when their content is stored. */
@@ -319,17 +353,24 @@ function defaultChunkBytes({ state }: CoordinatorIo, { source, reuse }: JobSpec)
 async function* store(
   content: StepContent,
   chunks: AsyncIterable<ChunkData>,
+  source: readonly FileRef[],
   signal: AbortSignal
-): AsyncGenerator<BlobRef> {
-  let window: Promise<BlobRef>[] = []
+): AsyncGenerator<ChunkRef> {
+  const indexes = new Map(source.length > 1 ? source.map(({ path }, index) => [path, index]) : [])
+  let window: Promise<ChunkRef>[] = []
   for await (const chunk of chunks) {
+    const file = indexes.get(chunk.file ?? '')
+    const put = async (data: AsyncIterable<Uint8Array> | Uint8Array): Promise<ChunkRef> => {
+      const stored = await content.put(data, { signal })
+      return file === undefined ? stored : { ...stored, file }
+    }
     const start = await head(chunk, LIMITS.inlineBytes)
     if ('whole' in start) {
-      const stored = content.put(start.whole, { signal })
+      const stored = put(start.whole)
       // awaited later; an unhandled rejection until then would kill the process
       stored.catch(() => undefined)
       window.push(stored)
-    } else window.push(Promise.resolve(await content.put(start.rest, { signal })))
+    } else window.push(Promise.resolve(await put(start.rest)))
     if (window.length >= EVENT_CHUNKS) {
       yield* await Promise.all(window)
       window = []

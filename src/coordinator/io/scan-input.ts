@@ -1,5 +1,5 @@
 import { isolatedScan } from '../../data/engines/process/engine-process.ts'
-import { builtinEngines } from '../../data/engines/engines.ts'
+import { partitionerFor } from '../../data/engines/engines.ts'
 import { MIN_SCANNED_CHUNK_BYTES } from '../../data/engines/process/scan.ts'
 import type { SourceFile } from '../../model/block.ts'
 import { totalSize } from '../../model/files.ts'
@@ -24,10 +24,10 @@ export async function scanInput(
   // results are matched by the hashes of the chunks, which a scan does not compute
   if (spec.reuse !== undefined) return undefined
   if ('block' in partitioner || !SCANNING.includes(partitioner.builtin)) return undefined
-  const engine = builtinEngines.partitioner(partitioner.builtin, source)
-  if (engine === undefined || 'program' in engine) return undefined
   const bytes = totalSize(source)
   if (bytes < Math.max(MIN_SCANNED_BYTES, source.length * MIN_SCANNED_CHUNK_BYTES)) return undefined
+  const engine = await partitionerFor(partitioner.builtin, blobSource(io.blobs, source))
+  if (engine === undefined || 'program' in engine) return undefined
   const locate = async (): Promise<(string | undefined)[]> => {
     const paths = []
     for (const { sha256 } of source) paths.push(await io.blobs.pathOf(sha256))

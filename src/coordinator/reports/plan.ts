@@ -67,6 +67,10 @@ export interface JobPlan {
   readonly chunks: ChunkCount
   /** prices and times are for the other chunks */
   readonly reuse?: ReuseView
+  /** why its remote input or its destination would fail the job at the start */
+  readonly refusal?: JobError
+  /** what else its destination holds */
+  readonly warnings?: readonly string[]
   /** what is read from the bucket of its input; absent if there is none, or it cannot be listed */
   readonly egress?: {
     readonly isDirect: boolean

@@ -1,9 +1,12 @@
 import { attemptKey } from '../../model/task.ts'
 import { checkpointSettingsOf } from '../../model/block.ts'
 import { attemptPolicy } from '../verification/attempt-policy.ts'
-import type { Attempt } from '../attempt.ts'
+import { OFFLINE_HOLD_MS } from '../../model/checkpoint.ts'
+import { type Attempt, LONG_RUN_MS, openAttempts } from '../attempt.ts'
 import { type AttemptContext, idOf, type Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
+import { estimatedMs } from './estimates.ts'
+import { hasFreshChunk, isAtParallelLimit, measuredRuns } from './work-left.ts'
 
 // A worker is absent from an attempt while it is silent or reports it as paused. Absence does not void any work. It
 // only decides when the chunk is reopened to other workers; see adoption.ts for what happens after that.
@@ -41,6 +44,8 @@ export function unsavedMs(state: CoordinatorState, found: AttemptContext, now: n
 const MAX_IDLE_WAIT_MS = 40 * 60_000
 /** The wait is this much longer while fresh chunks keep the others busy, since a copy would gain nothing. */
 const BUSY_WAIT_FACTOR = 4
+/** A stake of a quarter of an hour or more is then awaited for a day, since many volunteers lend some hours a day. */
+const OVERNIGHT_FACTOR = 100
 /** A worker that has announced its exit, or whose identity ends with its process, is unlikely to return. */
 const LEAVING_WAIT_FACTOR = 0.1
 
@@ -59,7 +64,15 @@ export function patienceMs(
   const unsaved = unsavedMs(state, found, now)
   if (isLeaving(state, found)) return LEAVING_WAIT_FACTOR * unsaved
   const stakeMs = Math.max(unsaved, Math.min(usualMs / 2, saveIntervalMs(found)))
-  return hasOtherWork ? BUSY_WAIT_FACTOR * stakeMs : Math.min(stakeMs, MAX_IDLE_WAIT_MS)
+  if (!hasOtherWork) return Math.min(stakeMs, MAX_IDLE_WAIT_MS)
+  const overnightMs = mayStayOvernight(found) ? Math.min(OVERNIGHT_FACTOR * stakeMs, OFFLINE_HOLD_MS) : 0
+  return Math.max(BUSY_WAIT_FACTOR * stakeMs, overnightMs)
+}
+
+/** True for a long run that delays nothing: no other result waits for it, and the job has fresh chunks. */
+export function mayStayOvernight({ job, chunk }: AttemptContext): boolean {
+  const isLong = (measuredRuns(job)?.value ?? estimatedMs(job)) >= LONG_RUN_MS
+  return isLong && openAttempts(chunk).length === 1 && hasFreshChunk(job) && !isAtParallelLimit(job)
 }
 
 function isLeaving({ ephemeral, workers }: CoordinatorState, { job, attempt }: AttemptContext): boolean {
@@ -79,12 +92,14 @@ function saveIntervalMs({ job, attempt }: AttemptContext): number {
 }
 
 /**
- * Stops the attempt's deadlines for an absence during which it kept its chunk from other workers. An untrusted worker
- * gets one task timeout in all, or it could hold the chunk forever.
+ * Stops the attempt's deadlines for an absence during which it kept its chunk from other workers. Where that delays the
+ * job, an untrusted worker gets one task timeout in all, or it could hold the chunk forever.
  */
-export function excuseAbsence({ job, attempt }: AttemptContext, ms: number): void {
+export function excuseAbsence(found: AttemptContext, ms: number): void {
+  const { job, attempt } = found
   const { awayMs = 0 } = attempt
-  const allowedMs = attemptPolicy(attempt).enforcesQuotas ? job.record.spec.config.taskTimeout * 1000 : Infinity
+  const isLimited = attemptPolicy(attempt).enforcesQuotas && !mayStayOvernight(found)
+  const allowedMs = isLimited ? job.record.spec.config.taskTimeout * 1000 : Infinity
   const excusedMs = Math.max(0, Math.min(ms, allowedMs - awayMs))
   attempt.awayMs = awayMs + excusedMs
   if (attempt.state !== 'COMMITTED' || attempt.reveal.askedAt === undefined) return

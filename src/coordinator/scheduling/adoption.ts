@@ -66,8 +66,10 @@ export function adopt(turn: Turn, peer: string, id: AttemptId | undefined): Atte
   leaveBatch(lapsed)
   const found = { job, chunk, attempt: revive(turn, lapsed) }
   holdPayment(turn, job, idOf(found), found.attempt)
-  if (found.attempt.state === 'COMMITTED') job.runningHolds.delete(found.attempt)
-  else occupySlot(turn, found, worker)
+  if (found.attempt.state === 'COMMITTED') {
+    job.runningHolds.delete(found.attempt)
+    job.live.expiries.delete(peer)
+  } else occupySlot(turn, found, worker)
   recallSlowerCopies(turn, found)
   requeue(turn, job, chunk)
   turn.info('the work of a returning worker is adopted', { ...idOf(found), worker: peer })

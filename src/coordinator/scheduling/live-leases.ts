@@ -24,7 +24,7 @@ import { isLargePool } from './pool-scans.ts'
 import { workerPolicy } from '../worker-policy.ts'
 import { isAuthoritative } from '../verification/attempt-policy.ts'
 import { askForReveals } from '../verification/pipeline/reveal-requests.ts'
-import { excuseAbsence, isAbsent, lastSeenAt, patienceMs } from './absence.ts'
+import { excuseAbsence, isAbsent, lastSeenAt, mayStayOvernight, patienceMs } from './absence.ts'
 import { adopt, findLapsed } from './adoption.ts'
 import { estimatedMs } from './estimates.ts'
 import { hasFreshChunk, isAtParallelLimit, measuredRuns } from './work-left.ts'
@@ -242,15 +242,18 @@ export function expireAttempts(turn: Turn, job: Job): void {
     for (const attempt of chunk.attempts) {
       if (!attemptIsLive(attempt.state) || attempt.worker === turn.state.self) continue
       const found = { job, chunk, attempt }
-      if (!isOverdue(turn, job, attempt) && !hasLapsed(turn, found)) continue
-      if (chunk.state === 'FAILED') break
       const lapses = isAbsent(attempt, turn.now)
+      const hasTimedOut = isOverdue(turn, job, attempt) && !(lapses && mayStayOvernight(found))
+      if (!hasTimedOut && !hasLapsed(turn, found)) continue
+      if (chunk.state === 'FAILED') break
       if (!lapses) {
         // its sandbox should have killed the task by now; leasing it again would let it hold the chunk indefinitely
         exclude(chunk, attempt.worker)
         noteNodeFailure(turn, job, attempt.worker)
       }
-      recordLeaseExpiry(turn, job, attempt.worker)
+      // a finished run is no lease without a result, and one absence counts once
+      const isCounted = (job.live.expiries.get(attempt.worker)?.lastAt ?? -Infinity) > lastSeenAt(turn.state, attempt)
+      if (!lapses || (attempt.state !== 'COMMITTED' && !isCounted)) recordLeaseExpiry(turn, job, attempt.worker)
       // require a new bid: a dead connection looks alive for a while, and further leases would expire too
       job.live.awards.delete(attempt.worker)
       endAttempt(turn, found, 'EXPIRED', expiryReason(turn, attempt), { lapses })

@@ -4,9 +4,8 @@ import type { TSchema } from '@sinclair/typebox'
 import { Ajv, type ErrorObject, type ValidateFunction } from 'ajv'
 import { type ErrorCode, errorMessage, NightshiftError } from '../../model/errors.ts'
 import { decodeLegacyText } from '../../util/decode-text.ts'
-import { isTooDeep, MAX_JSON_DEPTH } from '../../util/json-memory.ts'
 import { fileBytes } from '../../fs/read-file.ts'
-import { isObject } from '../../util/json.ts'
+import { parseJsonObject } from '../../util/parse-json-object.ts'
 
 export type JsonObject = Record<string, unknown>
 
@@ -32,26 +31,7 @@ export async function readJsonObject(
     throw new NightshiftError(code, `cannot read ${path}: ${errorMessage(error)}`, { cause: error })
   }
   const text = decodeLegacyText(bytes, path, code)
-  try {
-    const value: unknown = JSON.parse(text)
-    if (!isObject(value)) throw new Error('it is not an object')
-    if (isTooDeep(value)) throw new Error(`it has more than ${MAX_JSON_DEPTH} levels`)
-    return { value, text }
-  } catch (error) {
-    throw new NightshiftError(code, `${path} is not a JSON object: ${errorMessage(error)}`, {
-      remedy: syntaxRemedy(text),
-      cause: error
-    })
-  }
-}
-
-function syntaxRemedy(text: string): string {
-  if (text.trim() === '') return 'the file is empty: write a JSON object into it'
-  if (text.includes('\0')) return 'the file is not in UTF-8: save it as UTF-8'
-  const syntax = text.replaceAll(/\\./g, '').replaceAll(/"[^"\n]*"/g, '""')
-  if (/\/[/*]|#/.test(syntax)) return 'remove the comments: JSON has none'
-  if (/['“”]/.test(syntax)) return 'put names and strings in straight double quotes'
-  return /,\s*[\]}]/.test(syntax) ? 'remove the trailing comma' : 'correct the file at that place'
+  return { value: parseJsonObject(text, path, code), text }
 }
 
 /** Key normalization makes several passes and blocks the coordinator's event loop. */

@@ -93,8 +93,9 @@ const HASH = /[ \t]+--hash=\w+:[\da-f]+/g
 function packagesIn({ path, text }: { readonly path: string; readonly text: string }): string {
   const lines = text
     .replace(/^\uFEFF/, '')
-    .replaceAll(/\\\r?\n/g, ' ')
-    .split(/\r?\n/)
+    .replaceAll(/\r\n?/g, '\n')
+    .replaceAll('\\\n', ' ')
+    .split('\n')
     .map(line => line.replace(/(^|[ \t])#.*$/, '').trim())
   for (const line of lines) {
     const name = line.replaceAll(HASH, '')

@@ -1,7 +1,9 @@
 import { layoutResults } from '../blocks/task-files.ts'
 import type { Assembler, Partitioner, ResultSet } from '../../model/block.ts'
+import { PARQUET_START } from './input/file-names.ts'
 import { describe, outputName, selectFiles, SELECTION } from './parameters.ts'
 import { parseSize, SIZE } from './quantities.ts'
+import type { Warn } from './warnings.ts'
 
 export const passthroughPartitioner: Partitioner = {
   kind: 'partitioner',
@@ -62,7 +64,7 @@ copy apart by CHUNK_NUMBER and CHUNK_SEED. Without input the chunks are empty.`,
     for (const file of source) {
       for (let copy = 0; copy < copies; copy++) {
         signal.throwIfAborted()
-        yield file.open()
+        yield { file: file.path, [Symbol.asyncIterator]: () => file.open()[Symbol.asyncIterator]() }
       }
     }
   }
@@ -87,6 +89,7 @@ smaller. An empty file gives no chunk.`,
         const part = { start, end: Math.min(start + size, file.size) }
         const data = file.open(part)
         yield {
+          file: file.path,
           [Symbol.asyncIterator]: () => data[Symbol.asyncIterator](),
           place: () => ({ file: file.path, parts: [part] })
         }
@@ -108,22 +111,31 @@ export const concatAssembler: Assembler = {
     },
     example: '--partitioner lines --assembler concat --param assembler.output=all.txt'
   }),
-  async assemble(results, out, params, { signal }) {
-    await out.write(await outputName(results, params), joined(results, params, signal))
+  async assemble(results, out, params, { signal, warn }) {
+    await out.write(await outputName(results, params), joined(results, params, signal, warn))
   }
 }
 
 async function* joined(
   results: ResultSet,
   params: Readonly<Record<string, unknown>>,
-  signal: AbortSignal
+  signal: AbortSignal,
+  warn?: Warn
 ): AsyncIterable<Uint8Array> {
   const separator = Buffer.from((params['separator'] ?? '') as string)
   let first = true
   for await (const { file } of selectFiles(results, params)) {
     signal.throwIfAborted()
     if (!first && separator.length > 0) yield separator
+    let isLaterStart = !first
     first = false
-    yield* results.open(file)
+    for await (const bytes of results.open(file)) {
+      if (isLaterStart && PARQUET_START.equals(bytes.subarray(0, PARQUET_START.length)))
+        warn?.(
+          'the results are Parquet, which no program can read when joined by "concat": use "sorted" or "passthrough"'
+        )
+      isLaterStart = false
+      yield bytes
+    }
   }
 }

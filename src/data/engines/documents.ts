@@ -43,7 +43,7 @@ Without level and size, Markdown is cut at level 2, and text into pieces of 64 K
     for (const file of dataFiles(source)) {
       for await (const chunk of cutDocument(file, params, signal, () => seams.push(index))) {
         index++
-        yield chunk
+        yield Object.assign(chunk, { file: file.path })
       }
     }
     if (seams.length > 0) await note?.({ seams } satisfies DocumentNotes)

@@ -1,4 +1,4 @@
-import type { Assembler, Partitioner, ProgramEngine } from '../../model/block.ts'
+import type { Assembler, Partitioner, ProgramEngine, SourceFile } from '../../model/block.ts'
 import {
   bytesPartitioner,
   concatAssembler,
@@ -11,6 +11,8 @@ import { codeAssembler, codePartitioner } from './code-trees.ts'
 import { csvAssembler } from './csv-assembler.ts'
 import { databaseEngines, parquetRows } from './databases.ts'
 import { documentAssembler, documentPartitioner } from './documents.ts'
+import { dataFiles, PARQUET_START } from './input/file-names.ts'
+import { peek } from './input/streams.ts'
 import { extractPartitioner } from './json-elements.ts'
 import { logsAssembler } from './logs/logs-assembler.ts'
 import { timePartitioner } from './logs/time-partitioner.ts'
@@ -75,3 +77,18 @@ export const builtinEngines = {
     ENGINES.filter(engine => engine.kind === kind).map(({ name }) => name),
   list: (): readonly Engine[] => ENGINES
 } as const
+
+/** The partitioner of that name for these files. Parquet is known by its content, whatever its extension. */
+export async function partitionerFor(
+  name: string,
+  source: readonly SourceFile[]
+): Promise<Partitioner | ProgramEngine | undefined> {
+  const first = name === parquetRows.name ? dataFiles(source).find(({ size }) => size > 0) : undefined
+  if (first === undefined) return builtinEngines.partitioner(name, source)
+  const { head, close } = await peek(
+    first.open({ start: 0, end: Math.min(first.size, PARQUET_START.length) }),
+    PARQUET_START.length
+  )
+  await close()
+  return head.equals(PARQUET_START) ? parquetRows : builtinEngines.partitioner(name, source)
+}

@@ -200,7 +200,7 @@ export async function* cutRecords(
       if (count * header.length > SPARE_HEADER_BYTES + HEADERS_PER_BYTE * start) throw longHeader(header.length, file)
       const data = chunk(reader, header, cut)
       const place = () => ({ file, parts: [headerPart, { start, end: headerPart.end + reader.offset }] })
-      yield offset === undefined ? data : Object.assign(data, { place })
+      yield Object.assign(data, offset === undefined ? { file } : { file, place })
       for await (const _ of data) signal.throwIfAborted()
     }
   } finally {

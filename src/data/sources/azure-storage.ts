@@ -2,10 +2,10 @@ import { BlobServiceClient, type RestError, StorageSharedKeyCredential } from '@
 import { NightshiftError } from '../../model/errors.ts'
 import { acquireParsePermit } from '../../util/time-slicing.ts'
 import { azureLogin } from './azure-login.ts'
-import { ACCESS_DENIED, bucketStore, type BucketRefusal } from './bucket.ts'
+import { accessDenied, ARCHIVED, bucketStore, type BucketRefusal, CHANGED } from './bucket.ts'
 import type { ResolvedLocation } from './locations.ts'
 import { type Connections, checkCustomEndpoint } from '../../network/network-guard.ts'
-import type { RemoteStore } from './store-types.ts'
+import { ObjectChanged, type RemoteStore } from './store-types.ts'
 
 type AzureLocation = Extract<ResolvedLocation, { readonly kind: 'azure' }>
 
@@ -72,7 +72,12 @@ export function openAzureStorage(location: AzureLocation, connections: Connectio
         .byPage(PAGE))
         yield segment.blobItems
           .filter(({ metadata }) => !isDirectory(metadata))
-          .map(({ name, properties }) => ({ key: name, size: properties.contentLength ?? 0, version: properties.etag }))
+          .map(({ name, properties }) => ({
+            key: name,
+            size: properties.contentLength ?? 0,
+            version: properties.etag,
+            ...(properties.accessTier === 'Archive' && { isArchived: true })
+          }))
     },
     async read({ key, version }, start, abortSignal) {
       const conditions = version === undefined ? {} : { ifMatch: version }
@@ -97,6 +102,11 @@ export function openAzureStorage(location: AzureLocation, connections: Connectio
         stop()
       }
     },
+    async tryWrite(key, abortSignal) {
+      // a block that is never committed expires
+      await container.getBlockBlobClient(key).stageBlock('AAAA', Buffer.from('\n'), 1, { abortSignal })
+      return false
+    },
     async copy({ key, version }, to, abortSignal) {
       const blob = container.getBlobClient(to)
       const sourceConditions = version === undefined ? {} : { ifMatch: version }
@@ -110,7 +120,8 @@ export function openAzureStorage(location: AzureLocation, connections: Connectio
     async remove(key, abortSignal) {
       await container.getBlobClient(key).deleteIfExists({ abortSignal })
     },
-    refusalOf: error => REASONS[(error as RestError).statusCode ?? 0]
+    refusalOf: error =>
+      (error as RestError).code === 'BlobArchived' ? ARCHIVED : REASONS[(error as RestError).statusCode ?? 0]
   })
 }
 
@@ -122,8 +133,8 @@ function isDirectory(metadata: Readonly<Record<string, string>> = {}): boolean {
 const PERMISSIONS_REMEDY =
   'check the names and the key of the storage account, or the expiry and the permissions of the SAS'
 const REASONS: Readonly<Record<number, BucketRefusal>> = {
-  401: [ACCESS_DENIED, PERMISSIONS_REMEDY],
-  403: [ACCESS_DENIED, PERMISSIONS_REMEDY],
-  404: ['there is no such container or file', PERMISSIONS_REMEDY],
-  412: ['the file was changed while it was read', 'run the job again when nothing writes there']
+  401: accessDenied(PERMISSIONS_REMEDY),
+  403: accessDenied(PERMISSIONS_REMEDY),
+  404: ['there is no such container or file', PERMISSIONS_REMEDY, ObjectChanged],
+  412: CHANGED
 }

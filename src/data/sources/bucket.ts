@@ -1,15 +1,18 @@
+import { hash, randomBytes } from 'node:crypto'
+import { posix } from 'node:path'
 import { Readable } from 'node:stream'
 import { type ErrorCode, NightshiftError } from '../../model/errors.ts'
 import { type SignedWriters, STAGING_DIR } from '../../model/direct.ts'
 import { inParallel } from '../../util/in-parallel.ts'
 import { LIMITS } from '../../model/limits.ts'
-import { checkRelativePath, comparePaths } from '../../model/paths.ts'
+import { checkRelativePath, comparePaths, pathProblem } from '../../model/paths.ts'
 import { TimeSlicer } from '../../util/time-slicing.ts'
 import { pathPattern } from '../../fs/path-pattern.ts'
 import { remoteLocationName, type ResolvedLocation } from './locations.ts'
 import {
   AccessDenied,
   type BucketObjects,
+  ObjectChanged,
   type RemoteFile,
   type RemoteStore,
   type RequestSigner,
@@ -28,6 +31,8 @@ export interface Bucket {
   readonly copy: BucketObjects['copy']
   /** Succeeds if there is no such object. */
   readonly remove: BucketObjects['remove']
+  /** Sends a write that the server authorizes and then discards. Returns true if it has stored the object after all. */
+  readonly tryWrite: (key: string, signal: AbortSignal) => Promise<boolean>
   readonly signer?: RequestSigner
   /** @param prefix of the keys that it may write */
   readonly probeWriters?: (prefix: string, signal: AbortSignal) => Promise<SignedWriters>
@@ -35,9 +40,18 @@ export interface Bucket {
   readonly refusalOf: (error: unknown) => BucketRefusal | undefined
 }
 
-export type BucketRefusal = readonly [why: string, remedy: string]
+export type BucketRefusal = readonly [why: string, remedy: string, Kind?: typeof NightshiftError]
 
-export const ACCESS_DENIED = 'access is denied'
+export const accessDenied = (remedy: string): BucketRefusal => ['access is denied', remedy, AccessDenied]
+export const CHANGED: BucketRefusal = [
+  'the file was changed while it was read, or deleted',
+  'run the job again when nothing writes there',
+  ObjectChanged
+]
+export const ARCHIVED: BucketRefusal = [
+  'it is archived, and cannot be read until it is restored',
+  'restore the archived objects, or leave them out of the input with a pattern'
+]
 const DELETE_CONCURRENCY = 8
 
 /** Limits per input: file count, and total characters of keys and versions. */
@@ -54,13 +68,9 @@ export function bucketStore(
   bucket: Bucket
 ): RemoteStore {
   const name = remoteLocationName(location)
-  const translateError = (code: ErrorCode, error: unknown): unknown => {
-    const [why, remedy] = bucket.refusalOf(error) ?? []
-    if (why === undefined) return error
-    return new (why === ACCESS_DENIED ? AccessDenied : NightshiftError)(code, `${name}: ${why}`, {
-      remedy,
-      cause: error
-    })
+  const translateError = (code: ErrorCode, error: unknown, subject = name): unknown => {
+    const [why, remedy, Kind = NightshiftError] = bucket.refusalOf(error) ?? []
+    return why === undefined ? error : new Kind(code, `${subject}: ${why}`, { remedy, cause: error })
   }
   const unwritable = (error: unknown): never => {
     throw translateError('NS_E_OUTPUT_UNWRITABLE', error)
@@ -70,7 +80,7 @@ export function bucketStore(
 
   const remoteFile = (object: StoredObject, path: string): RemoteFile => ({
     // copied: a substring retains the whole key, and paths outlive the job
-    path: structuredClone(checkRelativePath(path)),
+    path: structuredClone(filePathOf(path)),
     size: object.size,
     object,
     // each generator function has a prototype of its own, and there may be 100,000 files
@@ -82,14 +92,25 @@ export function bucketStore(
     try {
       yield* await bucket.read(object, start, signal)
     } catch (error) {
-      throw translateError('NS_E_INPUT_UNREADABLE', error)
+      throw translateError('NS_E_INPUT_UNREADABLE', error, `${name}: ${object.key}`)
     }
   }
 
   async function listFiles(signal: AbortSignal, onLargeListing?: () => Promise<void>): Promise<readonly RemoteFile[]> {
-    const { dir, prefix, matches, maybeFile } = parseKeyPattern(location.path)
-    const file = maybeFile ? await bucket.find(location.path, signal) : undefined
+    const pattern = parseKeyPattern(location.path)
+    const file = pattern.maybeFile ? await bucket.find(location.path, signal) : undefined
     if (file !== undefined) return [remoteFile(file, file.key.slice(file.key.lastIndexOf('/') + 1))]
+    const files = await listMatches(pattern, signal, onLargeListing)
+    if (files.length > 0 || pattern.dir === base || location.path.includes('*')) return files
+    // a directory such as run[1]/
+    return await listMatches({ dir: base, prefix: base, matches: () => true }, signal, onLargeListing)
+  }
+
+  async function listMatches(
+    { dir, prefix, matches }: Omit<KeyPattern, 'maybeFile'>,
+    signal: AbortSignal,
+    onLargeListing?: () => Promise<void>
+  ): Promise<readonly RemoteFile[]> {
     const files: RemoteFile[] = []
     const breaks = new TimeSlicer()
     let [unmatchedPages, chars] = [0, 0]
@@ -116,7 +137,7 @@ export function bucketStore(
         )
     }
     // listing order varies by service
-    return files.sort((a, b) => comparePaths(a.path, b.path))
+    return withDistinctPaths(files, dir).sort((a, b) => comparePaths(a.path, b.path))
   }
 
   async function removeDirectory(path: string, signal: AbortSignal): Promise<void> {
@@ -149,6 +170,10 @@ export function bucketStore(
     keyOf,
     file: object => ({ ...remoteFile(object, 'object'), path: object.key }),
     signer: bucket.signer,
+    checkWrite: async signal => {
+      const key = keyOf(`.nightshift-probe-${randomBytes(8).toString('hex')}`)
+      if (await bucket.tryWrite(key, signal).catch(unwritable)) await bucket.remove(key, signal).catch(() => undefined)
+    },
     find: async (key, signal) => await bucket.find(key, signal).catch(unwritable),
     copy: async (object, key, signal) => await bucket.copy(object, key, signal).catch(unwritable),
     remove: async (key, signal) => await bucket.remove(key, signal).catch(unwritable),
@@ -178,6 +203,36 @@ export function bucketStore(
   }
 }
 
+/** Control characters, backslashes, the colon of a drive, and the first character of "", "." and ".." as a name. */
+const UNSAFE_IN_PATH = /[\u0000-\u001f\u007f\\]|(?<=^[A-Za-z]):|(?<=^|\/)(?:\/|\.(?=\.?(?:\/|$)))/g
+
+/** The relative path for a key. What no file name may hold is percent-encoded. */
+function filePathOf(key: string): string {
+  const normal = key.toWellFormed().normalize('NFC')
+  const path = normal.replaceAll(UNSAFE_IN_PATH, sign => `%${Buffer.from(sign).toString('hex').toUpperCase()}`)
+  return pathProblem(path) === undefined ? path : withHashOfKey(path, key)
+}
+
+/** For a path that is too long, or that another key has too. */
+function withHashOfKey(path: string, key: string): string {
+  const { dir, name, ext } = posix.parse(path)
+  const end = `~${hash('sha256', key).slice(0, 12)}${ext.slice(0, 12)}`.toWellFormed()
+  const marked = posix.join(dir, name.slice(0, 60).toWellFormed() + end)
+  return pathProblem(marked) === undefined ? marked : end
+}
+
+/** Keys that differ only in their escapes or Unicode form have one path. The key that is spelled so keeps it. */
+function withDistinctPaths(files: readonly RemoteFile[], dir: string): RemoteFile[] {
+  const isVerbatim = ({ object, path }: RemoteFile): boolean => object?.key === dir + path
+  const taken = new Set(files.filter(isVerbatim).map(({ path }) => path))
+  return files.map(file => {
+    if (isVerbatim(file)) return file
+    const path = taken.has(file.path) ? withHashOfKey(file.path, file.object?.key ?? '') : file.path
+    taken.add(path)
+    return { ...file, path }
+  })
+}
+
 /** A key with a trailing slash is a directory marker. */
 const isFile = (path: string): boolean => path !== '' && !path.endsWith('/') && !`/${path}`.includes(`/${STAGING_DIR}/`)
 
@@ -200,7 +255,7 @@ interface KeyPattern {
 
 /** Parses a bucket path: a file, a directory, or a pattern such as `logs/2026-*.gz`. */
 function parseKeyPattern(path: string): KeyPattern {
-  const special = path.search(/[*?[{]/)
+  const special = path.search(/\\?[*?[{]/)
   if (special === -1) {
     const dir = dirPrefix(path)
     return { dir, prefix: dir, matches: () => true, maybeFile: dir !== path }

@@ -14,10 +14,10 @@ import {
 import { fetch } from 'undici'
 import { NightshiftError } from '../../model/errors.ts'
 import { retryAfterMs } from '../../util/http/retry-after.ts'
-import { ACCESS_DENIED, bucketStore, type BucketRefusal } from './bucket.ts'
+import { accessDenied, bucketStore, type BucketRefusal } from './bucket.ts'
 import type { ResolvedLocation } from './locations.ts'
 import { type Connections, checkCustomEndpoint } from '../../network/network-guard.ts'
-import type { RemoteStore, StoredObject } from './store-types.ts'
+import { ObjectChanged, type RemoteStore, type StoredObject } from './store-types.ts'
 import { skipBytes } from '../../util/skip-bytes.ts'
 
 type GoogleLocation = Extract<ResolvedLocation, { readonly kind: 'gcs' }>
@@ -103,6 +103,11 @@ export function openGoogleStorage(location: GoogleLocation, connections: Connect
       if (size <= PART_BYTES) await file.save(await buffer(data), { resumable: false })
       else await sendInParts(file, data, signal)
     },
+    async tryWrite(key) {
+      // an upload that is never continued expires
+      await bucket.file(key).createResumableUpload()
+      return false
+    },
     async copy({ key, version: generation }, to) {
       const [copy] = await bucket.file(key, { generation }).copy(bucket.file(to))
       return String((await copy.getMetadata())[0].generation)
@@ -179,6 +184,6 @@ function accountOf(json: string, signs: boolean) {
 const PERMISSIONS_REMEDY = 'check the names and the permissions of the service account'
 const REASONS: Readonly<Record<number, BucketRefusal>> = {
   401: ['its service does not know this account', PERMISSIONS_REMEDY],
-  403: [ACCESS_DENIED, PERMISSIONS_REMEDY],
-  404: ['there is no such bucket, or the file was changed while it was read', PERMISSIONS_REMEDY]
+  403: accessDenied(PERMISSIONS_REMEDY),
+  404: ['there is no such bucket, or the file was changed while it was read', PERMISSIONS_REMEDY, ObjectChanged]
 }

@@ -34,7 +34,8 @@ export function openHttp(location: HttpLocation, { dispatcherUntil }: Connection
     })
     const { status } = response
     // the body of any other 2xx response is not the file
-    if (status === 200 || status === 203 || (status === 206 && 'range' in headers)) return response
+    if ([200, 201, 203].includes(status) || (status === 206 && ('range' in headers || isWhole(response))))
+      return response
     await response.body?.cancel()
     // transient, so retryable
     if (status >= 500 || status === 429 || status === 408)
@@ -62,7 +63,10 @@ export function openHttp(location: HttpLocation, { dispatcherUntil }: Connection
     async list(signal) {
       // not HEAD: signed URLs allow only GET
       const first = await get({}, signal)
-      await first.body?.cancel()
+      const body = first.body?.getReader()
+      // 201 also confirms that something was created elsewhere
+      if (first.status === 201 && (await body?.read())?.done !== false) throw refused('its server answered 201')
+      await body?.cancel()
       const length = isCompressed(first) ? null : first.headers.get('content-length')
       return [{ path: fileName(first), ...(length === null ? {} : { size: Number(length) }), open: read }]
     },
@@ -84,6 +88,11 @@ const REASONS: Readonly<Record<number, string>> = {
   404: 'there is no such file',
   410: 'the file is gone',
   416: 'the file was changed while it was read'
+}
+
+function isWhole({ headers }: Response): boolean {
+  const [, last, size] = /^bytes 0-(\d+)\/(\d+)$/.exec(headers.get('content-range') ?? '') ?? []
+  return Number(last) + 1 === Number(size)
 }
 
 /** Some servers compress although they are asked not to. */

@@ -25,10 +25,10 @@ import { collectBytes } from '../../util/byte-queue.ts'
 import { skipBytes } from '../../util/skip-bytes.ts'
 import { copySource, s3Signer } from './s3-signer.ts'
 import { probeWriters } from './write-probe.ts'
-import { ACCESS_DENIED, type Bucket, bucketStore, type BucketRefusal } from './bucket.ts'
+import { accessDenied, ARCHIVED, type Bucket, bucketStore, type BucketRefusal, CHANGED } from './bucket.ts'
 import type { ResolvedLocation } from './locations.ts'
 import { type Connections, SOURCE_READ_TIMEOUT_MS } from '../../network/network-guard.ts'
-import type { RemoteStore } from './store-types.ts'
+import { type RemoteStore, UnsupportedRequest } from './store-types.ts'
 
 type S3Location = Extract<ResolvedLocation, { readonly kind: 's3' }>
 type Command = Parameters<S3Client['send']>[0]
@@ -257,10 +257,11 @@ function s3Bucket(Bucket: string, client: S3Client): Bucket {
     const query = new ListObjectsV2Command({ Bucket, Prefix, ...start, MaxKeys: 1000 })
     const { Contents = [], IsTruncated, NextContinuationToken: token = '' } = await client.send(query, { abortSignal })
     // nested tags would parse as an object
-    const objects = Contents.map(({ Key = '', Size = 0, ETag }) => ({
+    const objects = Contents.map(({ Key = '', Size = 0, ETag, StorageClass }) => ({
       key: Key,
       size: Number(Size),
-      version: typeof ETag === 'string' ? ETag : undefined
+      version: typeof ETag === 'string' ? ETag : undefined,
+      ...((StorageClass === 'GLACIER' || StorageClass === 'DEEP_ARCHIVE') && { isArchived: true })
     }))
     if (objects.some(({ size }) => !Number.isSafeInteger(size) || size < 0)) throw badResponse('an invalid object size')
     // some services repeat their first page if asked to start after a key
@@ -275,7 +276,8 @@ function s3Bucket(Bucket: string, client: S3Client): Bucket {
     async find(Key, abortSignal) {
       try {
         const found = await client.send(new HeadObjectCommand({ Bucket, Key }), { abortSignal })
-        return { key: Key, size: found.ContentLength ?? 0, version: found.ETag }
+        const isRetained = found.ObjectLockMode !== undefined || found.ObjectLockLegalHoldStatus === 'ON'
+        return { key: Key, size: found.ContentLength ?? 0, version: found.ETag, ...(isRetained && { isRetained }) }
       } catch (error) {
         if (error instanceof NotFound || error instanceof NoSuchKey) return undefined
         throw error
@@ -306,6 +308,21 @@ function s3Bucket(Bucket: string, client: S3Client): Bucket {
         partSize,
         queueSize: PART_CONCURRENCY
       }).done()
+    },
+    async tryWrite(Key, abortSignal) {
+      const withWrongChecksum = new PutObjectCommand({ Bucket, Key, Body: '\n', ContentMD5: hash('md5', '', 'base64') })
+      try {
+        await client.send(withWrongChecksum, { abortSignal })
+        return true
+      } catch (error) {
+        const status = (error as S3ServiceException).$metadata?.httpStatusCode
+        if (status !== 400 || REASONS[(error as Error).name] !== undefined) throw error
+      }
+      // MinIO checks the checksum before it looks for the bucket
+      await pageOf(Key, {}, abortSignal).catch((error: unknown) => {
+        if ((error as Error).name === 'NoSuchBucket') throw error
+      })
+      return false
     },
     async copy({ key, version: CopySourceIfMatch }, Key, abortSignal) {
       const command = new CopyObjectCommand({
@@ -346,8 +363,10 @@ const EXPIRED: BucketRefusal = [
 ]
 const REASONS: Readonly<Record<string, BucketRefusal>> = {
   NoSuchBucket: ['there is no such bucket', 'check the name of the bucket and its region'],
-  NoSuchKey: ['there is no such file any more', 'run the job again when nothing writes there'],
-  AccessDenied: [ACCESS_DENIED, PERMISSIONS_REMEDY],
+  NoSuchKey: CHANGED,
+  InvalidObjectState: ARCHIVED,
+  NotImplemented: ['its server does not implement a request', 'check the endpoint', UnsupportedRequest],
+  AccessDenied: accessDenied(PERMISSIONS_REMEDY),
   InvalidAccessKeyId: [
     'its service does not know this access key',
     'store the secret again with the right key; a temporary one needs its session token'
@@ -356,7 +375,7 @@ const REASONS: Readonly<Record<string, BucketRefusal>> = {
   InvalidToken: EXPIRED,
   TokenRefreshRequired: EXPIRED,
   SignatureDoesNotMatch: ['the secret key is wrong', 'store the secret again with the right key'],
-  PreconditionFailed: ['the file was changed while it was read', 'run the job again when nothing writes there'],
+  PreconditionFailed: CHANGED,
   PermanentRedirect: OTHER_REGION,
   AuthorizationHeaderMalformed: OTHER_REGION
 }
@@ -366,5 +385,6 @@ function refusalOf(error: unknown): BucketRefusal | undefined {
   if (REASONS[name] !== undefined) return REASONS[name]
   // a HEAD response has no body, so only the status is known
   if ($metadata?.httpStatusCode === 403) return REASONS['AccessDenied']
+  if ($metadata?.httpStatusCode === 501) return REASONS['NotImplemented']
   return $metadata?.httpStatusCode === 400 && name === 'Unknown' ? UNCLEAR : undefined
 }

@@ -5,12 +5,22 @@ import type { BlobRef } from '../../model/services.ts'
 /** The credentials are valid, but lack a permission. */
 export class AccessDenied extends NightshiftError {}
 
+/** The server lacks an operation. */
+export class UnsupportedRequest extends NightshiftError {}
+
+/** The version that was to be read is gone. */
+export class ObjectChanged extends NightshiftError {}
+
 export interface StoredObject {
   readonly key: string
   /** undefined if the object is decompressed in transit */
   readonly size: number | undefined
   /** ETag or generation */
   readonly version: string | undefined
+  /** a listing shows a storage class that may need a restore */
+  readonly isArchived?: boolean
+  /** `find` shows a retention or a legal hold */
+  readonly isRetained?: boolean
 }
 
 export interface RemoteFile {
@@ -65,6 +75,8 @@ export interface BucketObjects {
   readonly remove: (key: string, signal: AbortSignal) => Promise<void>
   /** Deletes all objects of a directory below the location. */
   readonly removeDirectory: (path: string, signal: AbortSignal) => Promise<void>
+  /** Fails if nothing can be written below the location. Stores nothing. */
+  readonly checkWrite: (signal: AbortSignal) => Promise<void>
   readonly signer?: RequestSigner
   /** Tests what the server enforces of a signed write. Leaves objects in this directory below the location. */
   readonly probeWriters: (path: string, signal: AbortSignal) => Promise<SignedWriters>

@@ -198,6 +198,8 @@ const spec = object({
     allowWasm: boolean,
     allowPartial: boolean,
     direct: optional(boolean),
+    nameByInput: optional(boolean),
+    overwriteInput: optional(boolean),
     budget: optional(text),
     maxPrice: optional(text),
     estimate: optional(number),
@@ -302,7 +304,8 @@ const chunk = object({
   index: number,
   input: object({
     ...blob.properties,
-    origin: optional(object({ file: number, parts: list(object({ start: number, end: number })), crc32: number }))
+    origin: optional(object({ file: number, parts: list(object({ start: number, end: number })), crc32: number })),
+    file: optional(number)
   }),
   app: optional(number),
   state: oneOf('PENDING', 'ACTIVE', 'VERIFIED', 'DECIDED', 'FAILED'),
@@ -377,7 +380,14 @@ export const JOB_SCHEMAS = {
   'own-work': object({ worker: text, units }),
   batch: object({
     worker: text,
-    draw: object({ results: list(tuple([number, number, text])), drawn: list(number), passes: number }),
+    draw: object({
+      results: list(tuple([number, number, text])),
+      drawn: list(number),
+      passes: number,
+      rounding: optional(oneOf('up', 'random'))
+    }),
+    isExempt: flag,
+    hasPassed: flag,
     told: flag
   })
 }

@@ -242,6 +242,7 @@ export async function uploadJob(
   }
   return await buildJob(client, local, {
     frontend,
+    out: dataDestination === undefined ? out : undefined,
     hidden: options.hidden,
     trust: options.trust,
     signal,

@@ -1,3 +1,7 @@
+import { relative, resolve } from 'node:path'
+import { containsPath } from '../../fs/entries.ts'
+import { realLocation } from '../../fs/rooted-dir.ts'
+import type { SourceFile } from '../../model/block.ts'
 import type { ApiClient } from '../client/api-client.ts'
 import { filterBlockFiles, filterInputFiles } from '../client/upload-filter.ts'
 import { uploadFile } from '../client/uploads.ts'
@@ -18,6 +22,8 @@ export interface SendOptions {
   readonly trust?: string | undefined
   /** the job starts later, when the user may have changed the input */
   readonly needsCopy?: boolean
+  /** the local directory for the job's output */
+  readonly out?: string | undefined
   readonly signal?: AbortSignal | undefined
 }
 
@@ -42,11 +48,12 @@ const UPLOAD_CONCURRENCY = 6
 export async function uploadInput(
   client: ApiClient,
   input: string,
-  { frontend, hidden: withHidden = false, trust, signal, needsCopy }: SendOptions
+  { frontend, hidden: withHidden = false, trust, signal, needsCopy, out }: SendOptions
 ): Promise<FileRef[]> {
   const source = await openSource(input, { signal })
   try {
-    const { sent, leftOut } = await filterInputFiles(client, source.files, { input, trust, withHidden })
+    const files = out === undefined ? source.files : withoutOutput(frontend, source.files, input, out)
+    const { sent, leftOut } = await filterInputFiles(client, files, { input, trust, withHidden })
     await requireApproval(frontend, input, await inputCapabilities(client, sent, trust)).catch(asUnreadableInput)
     warnOfExcluded(frontend, 'the input', leftOut)
     const total = sent.reduce((sum, { size }) => sum + size, 0)
@@ -64,6 +71,30 @@ export async function uploadInput(
   } finally {
     await source.close()
   }
+}
+
+/** Leaves an output directory inside the input out of it, with the receipt beside it. */
+function withoutOutput(
+  frontend: Frontend,
+  files: readonly SourceFile[],
+  input: string,
+  out: string
+): readonly SourceFile[] {
+  const [from, to] = [realLocation(resolve(input)), realLocation(resolve(out))]
+  if (input === '-' || from === to || !containsPath(from, to)) return files
+  const dir = relative(from, to).normalize('NFC')
+  const kept = files.filter(({ path }) => !path.startsWith(`${dir}/`) && path !== `${dir}.receipt.json`)
+  if (kept.length === 0)
+    throw new NightshiftError(
+      'NS_E_INPUT_UNREADABLE',
+      `all of the input is in the destination ${out}, which is left out`,
+      { remedy: 'choose another --out, or name that directory itself as --input' }
+    )
+  if (kept.length < files.length)
+    frontend.warn(
+      `the destination ${out} is no part of the input, which leaves out ${counted(files.length - kept.length, 'file')}`
+    )
+  return kept
 }
 
 /** Scripts know a refused symlink by this code. */

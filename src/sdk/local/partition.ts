@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { validateParams } from '../../data/blocks/params.ts'
 import { chunkFiles } from '../../data/blocks/task-files.ts'
 import { checkProgram, engineLimits, runEngineProgram } from '../../coordinator/io/run-engine.ts'
-import { builtinEngines } from '../../data/engines/engines.ts'
+import { partitionerFor } from '../../data/engines/engines.ts'
 import { withTreeDetails } from '../../data/engines/tree-details.ts'
 import { type Warn, Warnings } from '../../data/engines/warnings.ts'
 import { openEmbeddedExecutor } from '../../runtime/executors.ts'
@@ -43,7 +43,7 @@ export async function partitionLocally(
   const source = input === undefined ? undefined : await openSource(input, { signal })
   try {
     const files = source?.files ?? []
-    const engine = builtinEngines.partitioner(name, files)
+    const engine = await partitionerFor(name, files)
     if (engine === undefined)
       throw new NightshiftError('NS_E_USAGE', `${name} joins the results of a job, so it cannot run on its own`, {
         remedy: 'for a demonstration: nightshift example run partitioning'

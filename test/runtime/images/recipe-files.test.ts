@@ -21,3 +21,12 @@ it.runIf(process.platform === 'linux')('an untrusted recipe cannot read /proc or
   await truncate(join(dir, 'huge'), 17 * 1024 ** 2)
   await expect(completeRecipe(dir, { python: 'huge' })).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
 })
+
+it.each([
+  ['{"debian": ["jq"],}', 'trailing comma'],
+  ['{"debian": ["jq"]} // tools', 'comments'],
+  ['{"debian": "jq"}', 'bring-your-own.md']
+])('explains the mistake in the recipe %s', async (text, remedy) => {
+  const recipe = readRecipe(await folder({ 'image.json': text }))
+  await expect(recipe).rejects.toMatchObject({ code: 'NS_E_IMAGE', remedy: expect.stringContaining(remedy) })
+})

@@ -26,10 +26,10 @@ function pool(proven: readonly string[], trusted: readonly string[] = []): Simul
 }
 
 /** The workers that have an audit, or are drawn for one. */
-function auditors({ chunks, live: { drawnVerifiers } }: Job): readonly (string | undefined)[] {
-  return chunks
+function auditors({ chunks, live }: Job, among = chunks): readonly (string | undefined)[] {
+  return among
     .filter(({ audit }) => audit !== undefined)
-    .map(({ index, attempts }) => attempts[1]?.worker ?? drawnVerifiers.get(index)?.peer)
+    .map(({ index, attempts }) => attempts[1]?.worker ?? live.drawnVerifiers.get(index)?.peer)
 }
 
 it('a few proven hosts do not audit each other while the trusted worker is busy', () => {
@@ -92,7 +92,9 @@ function honestAuditors(proven: readonly string[], happens: (net: SimulatedNetwo
   net.quiet(300)
   net.submit(simulatedJob(ID, CONFIG, BUDGET), 150)
   net.quiet(2000)
-  const honest = () => auditors(net.coordinator.jobs.get(ID) as Job).filter(peer => peer?.startsWith('w'))
+  const job = net.coordinator.jobs.get(ID) as Job
+  const chunks = job.chunks.filter(chunk => auditors(job, [chunk])[0]?.startsWith('w'))
+  const honest = () => auditors(job, chunks)
   const before = honest()
   expect(before.length).toBeGreaterThan(10)
   happens(net)

@@ -9,6 +9,7 @@ import { type Attack, Attackers, PROVEN } from './attackers.ts'
 import type { Manifest } from '../../../src/model/block.ts'
 import { checkCoverageOf } from '../../../src/coordinator/verification/pipeline/coverage.ts'
 import { restrictionsOf } from '../../../src/coordinator/verification/restrictions.ts'
+import { LAB_FUNDS, labJob } from '../lab/costs.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const EARLIER = 'j-bbbbbbbbbbbbbbbb'
@@ -19,11 +20,12 @@ const STRIKES_TO_BAN = 2
 const SLICE_MS = 2000
 const TASK_MS = 100
 /** At this duration, batches close by age with so few audits that wrong results pass and are paid. */
-const LONG_TASK_MS = 3000
-/** Expensive chunks are modelled as short tasks on many cores, because hours are slow to simulate. */
+const BATCHED_TASK_MS = 3000
+/** Expensive chunks are modelled as short tasks on many cores. */
 const EXPENSIVE_TASK_MS = 10_000
 /** A job that decides no chunk for so long is stuck. */
 const STUCK_MS = 3_000_000
+const STUCK_TASKS = 100
 /** Maximum number of new identities per attacker. */
 const MAX_NEW_IDENTITIES = 20
 
@@ -44,6 +46,8 @@ export interface Cell {
   readonly isNoisy?: boolean
   /** all workers start proven, and attackers cheat at once */
   readonly isShort?: boolean
+  /** the length of a real task, on lenders with one slot each; default: a tenth of a second */
+  readonly longTaskMs?: number
 }
 
 export interface Outcome {
@@ -75,23 +79,25 @@ function expensiveJob(id: string, cores: number, manifest: Partial<Manifest>): J
 
 /** Simulates one network under the production policy until its job ends. */
 export function runCell(cell: Cell, seed: number): Outcome {
-  const { attack, share, workers, chunksEach, proven, coreHours, isNoisy = false, isShort = false } = cell
+  const { attack, share, workers, chunksEach, proven, coreHours, isNoisy = false, isShort = false, longTaskMs } = cell
   const random = new SeededRandom(seed)
   const isExpensive = coreHours !== undefined
   const container = attack === 'invented CPU' ? ({ platform: 'docker' } as const) : {}
   const platforms = isExpensive ? ['host'] : ['wasm', 'docker', 'host']
-  const network = new SimulatedNetwork(seed, { unchecked: true, platforms, numericClass: 'usual' })
+  const network = new SimulatedNetwork(seed, { unchecked: true, platforms, numericClass: 'usual', longTaskMs })
   const determinism = isNoisy ? 'fuzzy' : attack === 'invented class' ? 'class' : 'bitwise'
   const attackers = new Attackers(attack, network, random)
   const bad = Math.round(share * workers)
-  const taskMs = isExpensive ? EXPENSIVE_TASK_MS : attack === 'paid at once' ? LONG_TASK_MS : TASK_MS
+  const taskMs = longTaskMs ?? (isExpensive ? EXPENSIVE_TASK_MS : attack === 'paid at once' ? BATCHED_TASK_MS : TASK_MS)
+  const sliceMs = longTaskMs ?? SLICE_MS
   const cores = Math.ceil(((coreHours ?? 0) * 3_600_000) / taskMs)
   const add = (name: string, behaviour: WorkerBehaviour): void =>
     network.addWorker(name, {
       numericClass: 'usual',
       ...container,
       ...behaviour,
-      ...(isExpensive ? { cores, slots: 1 } : {})
+      ...(isExpensive ? { cores, slots: 1 } : {}),
+      ...(longTaskMs === undefined ? {} : { slots: 1, isLender: true })
     })
   const names = new Set<string>()
   const errors: { worker: string; chunk: number; epoch: number }[] = []
@@ -116,12 +122,12 @@ export function runCell(cell: Cell, seed: number): Outcome {
   const chunks = workers * chunksEach
   let submittedAt = 0
   const submit = (id: string): void => {
-    const job = isExpensive
-      ? expensiveJob(id, cores, { determinism, ...container })
-      : simulatedJob(id, { replicas: undefined, taskTimeout: 600 }, proven ? 90_000_000_000n : 900_000_000_000n, {
-          determinism,
-          ...container
-        })
+    const manifest = { determinism, ...container } as const
+    const budget = proven ? 90_000_000_000n : 900_000_000_000n
+    let job = simulatedJob(id, { replicas: undefined, taskTimeout: 600 }, budget, manifest)
+    if (isExpensive) job = expensiveJob(id, cores, manifest)
+    if (longTaskMs !== undefined) job = labJob(id, longTaskMs, manifest)
+    job = { ...job, seed: `${seed} ${id}` }
     submittedAt = network.now
     if (isShort) {
       proveAll(network, job)
@@ -130,14 +136,15 @@ export function runCell(cell: Cell, seed: number): Outcome {
     network.submit(job, chunks)
   }
   if (isExpensive) network.onCoordinator({ kind: 'top-up', user: 'local', amount: UNLIMITED_FUNDS })
+  if (longTaskMs !== undefined) network.onCoordinator({ kind: 'top-up', user: 'local', amount: LAB_FUNDS })
   const isProgressing = (id: string): boolean => {
     const job = network.coordinator.jobs.get(id)
     const movedAt = job?.recentDone.at(-1) ?? submittedAt
-    return job?.record.endedAt === undefined && network.now - movedAt < STUCK_MS
+    return job?.record.endedAt === undefined && network.now - movedAt < Math.max(STUCK_MS, STUCK_TASKS * taskMs)
   }
   if (proven) {
     submit(EARLIER)
-    while (isProgressing(EARLIER)) network.run(SLICE_MS)
+    while (isProgressing(EARLIER)) network.run(sliceMs)
   }
   submit(ID)
   const banned = (name: string): boolean => {
@@ -146,7 +153,7 @@ export function runCell(cell: Cell, seed: number): Outcome {
   }
   const gone = new Set<string>()
   while (isProgressing(ID)) {
-    network.run(SLICE_MS)
+    network.run(sliceMs)
     for (const name of names) {
       if (gone.has(name) || restrictionsOf(network.coordinator, name, network.now).length === 0) continue
       gone.add(name)

@@ -15,7 +15,12 @@ const { values } = parseArgs({
     attack: { type: 'string' },
     /** Core-hours per chunk. Disables reference runs. */
     hours: { type: 'string' },
-    chunks: { type: 'string' }
+    chunks: { type: 'string' },
+    /** for each seed, attack and size */
+    'short-jobs': { type: 'string', default: '20' },
+    'min-chunks': { type: 'string' },
+    /** Task lengths; 0 is a tenth of a second. With --quick, the seed chooses one for each cell. */
+    seconds: { type: 'string', default: '0,60,7200' }
   }
 })
 const isExpensive = values.hours !== undefined
@@ -26,7 +31,14 @@ const seeds = Array.from({ length: Number(values.runs) }, (_, i) => Number(value
 const chunksEach = Number(values.chunks ?? (isExpensive ? 10 : 100))
 
 /** Minimum chunks per cell. With fewer, one batch that passes by chance amounts to several percent. */
-const MIN_CHUNKS = isExpensive ? 200 : 2000
+const MIN_CHUNKS = Number(values['min-chunks'] ?? (isExpensive ? 200 : 2000))
+
+const lengths = isExpensive ? [0] : values.seconds.split(',').map(seconds => 1000 * Number(seconds))
+
+function withLengths(cell: Cell, index: number): readonly Cell[] {
+  const chosen = values.quick ? [lengths[(index + Number(values.seed)) % lengths.length] ?? 0] : lengths
+  return chosen.map(longTaskMs => (longTaskMs === 0 ? cell : { ...cell, longTaskMs }))
+}
 
 const noisyPool = pools[Number(values.seed) % pools.length]
 const cells = cellsOf({
@@ -38,19 +50,21 @@ const cells = cellsOf({
   noise: true,
   honest: values.attack === undefined && !isExpensive,
   ...(isExpensive ? { coreHours: Number(values.hours) } : {})
-}).filter(cell => !values.quick || (cell.isNoisy === true) === (cell.workers === noisyPool))
+})
+  .filter(cell => !values.quick || (cell.isNoisy === true) === (cell.workers === noisyPool))
+  .flatMap(withLengths)
 const startedAt = performance.now()
 console.log(
   'production policy, confidence 99 %; an honest machine gets one chunk in 10,000 wrong; ' +
     `attackers come back under new names; seeds ${seeds.join(' ')}`
 )
-const SHORT_JOBS_PER_SEED = 20
+const SHORT_JOBS_PER_SEED = Number(values['short-jobs'])
 const shortSeeds = seeds.flatMap(seed =>
   Array.from({ length: SHORT_JOBS_PER_SEED }, (_, i) => seed * SHORT_JOBS_PER_SEED + i)
 )
 const runs = [
   ...(await runCells(cells, seeds)),
-  ...(isExpensive ? [] : await runCells(shortCells(attacks), shortSeeds))
+  ...(isExpensive ? [] : await runCells(shortCells(attacks).flatMap(withLengths), shortSeeds))
 ]
 
 function formatMetrics(cell: Cell): string {
@@ -62,9 +76,11 @@ function formatMetrics(cell: Cell): string {
   return `${(wrong * 100).toFixed(2)} % ${cost.toFixed(2)}`.padStart(14)
 }
 
-for (const workers of pools) {
-  const ofPool = cells.filter(cell => cell.workers === workers)
-  console.log(`\n${workers} workers: worst share of wrong results accepted, and executions per chunk`)
+for (const [workers, ms] of pools.flatMap(size => lengths.map(length => [size, length] as const))) {
+  const ofPool = cells.filter(cell => cell.workers === workers && (cell.longTaskMs ?? 0) === ms)
+  console.log(
+    `\n${workers} workers, ${ms === 0 ? 'short tasks' : `tasks of ${ms / 1000} s`}: worst share of wrong results accepted, and executions per chunk`
+  )
   for (const cell of ofPool.filter(({ share }) => share === 0))
     console.log(`  ${nameOf(cell).padEnd(46)}${formatMetrics(cell)}`)
   console.log(
@@ -76,6 +92,7 @@ for (const workers of pools) {
       const row = shares.map(share =>
         ofPool.find(cell => cell.attack === attack && cell.share === share && cell.isNoisy === isNoisy)
       )
+      if (row.every(cell => cell === undefined)) continue
       const name = isNoisy === true ? `${attack}, noise` : attack
       console.log(
         `  ${name.padEnd(32)}${row.map(cell => (cell === undefined ? '-'.padStart(14) : formatMetrics(cell))).join('')}`

@@ -81,9 +81,10 @@ const TARGETS: readonly Target[] = [
   }
 ]
 
-export function nameOf({ workers, share, attack, chunksEach, proven, isNoisy }: Cell): string {
+export function nameOf({ workers, share, attack, chunksEach, proven, isNoisy, longTaskMs }: Cell): string {
   const who = share === 0 ? (proven ? 'proven' : 'honest') : `${Math.round(share * workers)} ${attack}`
-  return `${workers} workers, ${who}, ${chunksEach} chunks each${isNoisy === true ? ', noise' : ''}`
+  const length = longTaskMs === undefined ? '' : ` of ${longTaskMs / 1000} s`
+  return `${workers} workers, ${who}, ${chunksEach} chunks each${length}${isNoisy === true ? ', noise' : ''}`
 }
 
 /** Merges all seeds of each cell into one run. */

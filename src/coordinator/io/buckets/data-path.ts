@@ -1,11 +1,9 @@
 // Decides from a listing whether a job's data is copied to the coordinator or stays in its buckets.
-import { isDeepStrictEqual } from 'node:util'
 import { isRemote } from '../../../model/address.ts'
 import { hasProvisionalKey } from '../../../model/pending-hash.ts'
-import { AccessDenied } from '../../../data/sources/store-types.ts'
+import { AccessDenied, UnsupportedRequest } from '../../../data/sources/store-types.ts'
 import { DIRECT_WARNING, STAGING_DIR, isPassthrough, type SignedWriters, whyNotDirect } from '../../../model/direct.ts'
 import { NightshiftError } from '../../../model/errors.ts'
-import { totalSize } from '../../../model/files.ts'
 import { jobFinal } from '../../../model/states.ts'
 import { formatBytes } from '../../../util/format.ts'
 import type { JobRecord } from '../../job-state.ts'
@@ -18,7 +16,7 @@ export interface DataPath {
   readonly notice?: string
 }
 
-type Sized = readonly { readonly size?: number }[]
+type Sized = readonly { readonly path: string; readonly size?: number }[]
 
 /** Partitioners whose chunks are a second copy of the input. */
 const COPYING: readonly string[] = ['rows', 'lines', 'bytes']
@@ -40,18 +38,18 @@ export async function diskNeed(io: CoordinatorIo, { spec }: JobRecord, files: Si
   const isCopied = 'builtin' in spec.partitioner && COPYING.includes(spec.partitioner.builtin)
   // an upload is deleted once it has been split
   const copies = isCopied && spec.dataSource !== undefined && isRemote(spec.dataSource) ? 2 : 1
-  let [freeBytes, storedBytes] = [Math.max(0, await io.reserve.spareBytes()), 0]
+  let freeBytes = Math.max(0, await io.reserve.spareBytes())
+  // Contents are not known yet. Another address or pattern gives an object another directory, but not another name.
+  const likenessOf = ({ path, size }: Sized[number]): string => `${size} ${path.slice(path.lastIndexOf('/') + 1)}`
+  const stored = new Set<string>()
   for (const { record } of io.state.jobs.values()) {
     if (record.direct !== undefined) continue
     // kept results give way when the disk fills, unless they are also the output
     if (record.state === 'COMPLETED' && !isPassthrough(record.spec.assembler)) freeBytes += record.keptBytes ?? 0
-    if (
-      !jobFinal(record) &&
-      spec.dataSource !== undefined &&
-      isDeepStrictEqual(record.spec.dataSource, spec.dataSource)
-    )
-      storedBytes = Math.max(storedBytes, totalSize(record.spec.source.filter(file => !hasProvisionalKey(file))))
+    if (jobFinal(record) || copies * inputBytes <= freeBytes) continue
+    for (const file of record.spec.source) if (!hasProvisionalKey(file)) stored.add(likenessOf(file))
   }
+  const storedBytes = files.reduce((sum, file) => sum + (stored.delete(likenessOf(file)) ? (file.size ?? 0) : 0), 0)
   const windowBytes = Math.min(inputBytes, WINDOW_OBJECTS * largest)
   return { inputBytes, copiedBytes: copies * (inputBytes - storedBytes), windowBytes, freeBytes }
 }
@@ -79,14 +77,19 @@ export async function chooseDataPath(
     const refusal = diskRefusal(record, need, true)
     if (refusal !== undefined) throw refusal
     try {
-      const direct = { writers: await new Staging(io, record).probe(signal) }
+      const { writers, isRetained } = await new Staging(io, record).probe(signal)
+      const direct = { writers }
+      if (isAsked) return isRetained ? { direct, notice: `${DIRECT_WARNING} used, although ${RETAINED}` } : { direct }
       const notice =
         `${DIRECT_WARNING} chosen for this job, because ${shortage(need)}; ` +
         `its results wait in ${STAGING_DIR}/ in the destination`
-      return isAsked ? { direct } : { direct, notice }
+      if (!isRetained) return { direct, notice }
+      obstacle = `you must ask, because ${RETAINED}`
     } catch (error) {
-      if (!(error instanceof AccessDenied)) throw error
-      obstacle = `its secret must be allowed to list, read, write and delete in the destination (${error.message})`
+      if (error instanceof UnsupportedRequest) obstacle = `its server must be able to copy objects (${error.message})`
+      else if (error instanceof AccessDenied)
+        obstacle = `its secret must be allowed to list, read, write and delete in the destination (${error.message})`
+      else throw error
     }
   }
   const refusal = diskRefusal(record, need, false, obstacle)
@@ -95,6 +98,9 @@ export async function chooseDataPath(
     ? { notice: `${DIRECT_WARNING} not used, and all data passes through the coordinator: ${obstacle}` }
     : {}
 }
+
+const RETAINED =
+  'the destination has a retention: a second copy of each result stays there, and is billed, until it ends'
 
 const shortage = ({ inputBytes, copiedBytes, freeBytes }: DiskNeed): string =>
   `its input of ${formatBytes(inputBytes)} needs at least ${formatBytes(copiedBytes)} on the coordinator's disk, ` +

@@ -8,7 +8,7 @@ import { type ChunkRef, hasProvisionalKey, LISTED_KEY, UNKNOWN_HASH } from '../.
 import type { Chunk, Job, JobRecord } from '../../job-state.ts'
 import { type ListingPage, LISTINGS } from '../../tables.ts'
 import type { StorageIo } from '../storage-io.ts'
-import { BucketClient, type OpenedBucket } from './places.ts'
+import { BucketClient, changedObject, isSameVersion, type OpenedBucket } from './places.ts'
 
 const PAGE_OBJECTS = 1000
 const CACHED_PAGES = 8
@@ -25,7 +25,7 @@ export async function writeListing(
   signal: AbortSignal
 ): Promise<void> {
   for (let at = 0; at < objects.length; at += PAGE_OBJECTS) {
-    const page = objects.slice(at, at + PAGE_OBJECTS).map(object => ({ ...object }))
+    const page = objects.slice(at, at + PAGE_OBJECTS).map(object => (object === undefined ? {} : versionOf(object)))
     const write = LISTINGS.put([jobId, at], { location, objects: page })
     await reserve.record(write.value?.length ?? 0, async () => {
       signal.throwIfAborted()
@@ -86,13 +86,16 @@ export class BucketListing {
       return await read(object)
     } catch (error) {
       const isRetried = this.#record.history?.some(({ action }) => action === 'retry') === true
-      if (!isRetried || !(error instanceof NightshiftError) || error.code !== 'NS_E_INPUT_UNREADABLE') throw error
+      if (!(error instanceof NightshiftError) || error.code !== 'NS_E_INPUT_UNREADABLE') throw error
       const context = { code: error.code, what: `${object.key} could not be read`, signal }
       const find = async () => await bucket.objects.find(object.key, signal)
-      const current = await withRemoteRetries(find, context).catch(() => undefined)
-      if (current?.size === undefined || current.version === object.version) throw error
+      const current = await withRemoteRetries(find, context).catch(() => object)
+      if (current === undefined) throw changedObject(this.#record, bucket, object)
+      if (current.size === undefined || isSameVersion(object, current)) throw error
+      const remedy = `read it as it is now: nightshift job retry ${this.#record.id}`
+      if (!isRetried) throw new NightshiftError(error.code, error.message, { remedy, cause: error })
       const page = (await this.#page(index)) as ListingPage
-      page.objects[index % PAGE_OBJECTS] = current
+      page.objects[index % PAGE_OBJECTS] = versionOf(current)
       await this.#io.store.batch([LISTINGS.put([this.#record.id, pageStart(index)], page)])
       return await read(current)
     }
@@ -107,6 +110,7 @@ export class BucketListing {
   }
 }
 
+const versionOf = ({ key, size, version }: StoredObject): StoredObject => ({ key, size, version })
 const NO_PARTS: readonly never[] = []
 const pageStart = (index: number): number => index - (index % PAGE_OBJECTS)
 

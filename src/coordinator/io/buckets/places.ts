@@ -1,6 +1,11 @@
 import { createHash } from 'node:crypto'
 import { readRemoteFile } from '../../../data/sources/remote-stores.ts'
-import type { BucketObjects, RemoteStore, StoredObject } from '../../../data/sources/store-types.ts'
+import {
+  type BucketObjects,
+  ObjectChanged,
+  type RemoteStore,
+  type StoredObject
+} from '../../../data/sources/store-types.ts'
 import type { DataLocation } from '../../../model/block.ts'
 import { type ErrorCode, NightshiftError } from '../../../model/errors.ts'
 import type { JobRecord } from '../../job-state.ts'
@@ -47,6 +52,20 @@ export class BucketClient {
 export const isSameVersion = (a: StoredObject, b: StoredObject | undefined): boolean =>
   a.size === b?.size && a.version?.replaceAll('"', '') === b?.version?.replaceAll('"', '')
 
+/** Reads the version of an object that a job has seen before. */
+export async function* readVersion(
+  record: JobRecord,
+  bucket: OpenedBucket,
+  object: StoredObject,
+  signal: AbortSignal
+): AsyncGenerator<Uint8Array> {
+  try {
+    yield* readRemoteFile(bucket.objects.file(object), signal)
+  } catch (error) {
+    throw error instanceof ObjectChanged ? changedObject(record, bucket, object) : error
+  }
+}
+
 /** Reads an object whose hash is known. The last piece is held back until the hash has matched. */
 export async function* readUnchanged(
   record: JobRecord,
@@ -57,7 +76,7 @@ export async function* readUnchanged(
 ): AsyncGenerator<Uint8Array> {
   const hash = createHash('sha256')
   let last: Uint8Array | undefined
-  for await (const part of readRemoteFile(bucket.objects.file(object), signal)) {
+  for await (const part of readVersion(record, bucket, object, signal)) {
     if (last !== undefined) yield last
     hash.update(part)
     last = part

@@ -1,7 +1,7 @@
 // Accepted results of a direct job wait below its destination, until all of them are known and can be named.
 import { randomBytes } from 'node:crypto'
 import { withRemoteRetries } from '../../../data/sources/remote-stores.ts'
-import { AccessDenied, type StoredObject } from '../../../data/sources/store-types.ts'
+import { AccessDenied, type StoredObject, UnsupportedRequest } from '../../../data/sources/store-types.ts'
 import type { DataLocation } from '../../../model/block.ts'
 import { SIGNATURE_TTL_MS, type SignedWriters, STAGING_DIR } from '../../../model/direct.ts'
 import { errorMessage } from '../../../model/errors.ts'
@@ -43,9 +43,10 @@ export class Staging {
 
   /**
    * Tries everything that staging needs of the destination.
-   * @throws AccessDenied, or NS_E_OUTPUT_UNWRITABLE for another cause
+   * @returns `isRetained` if deleted keys stay in the bucket
+   * @throws AccessDenied, UnsupportedRequest, or NS_E_OUTPUT_UNWRITABLE for another cause
    */
-  async probe(signal: AbortSignal): Promise<SignedWriters> {
+  async probe(signal: AbortSignal): Promise<{ readonly writers: SignedWriters; readonly isRetained: boolean }> {
     const { id, user } = this.#record
     await this.#io.store.batch([STAGING_AREAS.put(id, { user, location: this.#location })])
     const path = `${areaOf(id)}/probe`
@@ -58,12 +59,13 @@ export class Staging {
         const found = await objects.find(objects.keyOf(path), signal)
         if (found === undefined) throw new Error('an object that was written is not there')
         await objects.copy(found, objects.keyOf(`${path}-copy`), signal)
-        return await objects.probeWriters(areaOf(id), signal)
+        return { writers: await objects.probeWriters(areaOf(id), signal), isRetained: found.isRetained === true }
       } finally {
         await objects.removeDirectory(areaOf(id), signal)
       }
     }).catch(async (error: unknown) => {
-      if (error instanceof AccessDenied) await this.#io.store.batch([STAGING_AREAS.delete(id)])
+      if (error instanceof AccessDenied || error instanceof UnsupportedRequest)
+        await this.#io.store.batch([STAGING_AREAS.delete(id)])
       throw error
     })
   }

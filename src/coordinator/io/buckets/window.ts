@@ -1,7 +1,6 @@
 import { hash } from 'node:crypto'
 import { buffer } from 'node:stream/consumers'
 import { setTimeout as delay } from 'node:timers/promises'
-import { readRemoteFile } from '../../../data/sources/remote-stores.ts'
 import { removeFile } from '../../../fs/remove-tree.ts'
 import { asNightshiftError, errorView, NightshiftError } from '../../../model/errors.ts'
 import { LIMITS } from '../../../model/limits.ts'
@@ -15,7 +14,7 @@ import type { Chunk, Job } from '../../job-state.ts'
 import type { StorageIo } from '../storage-io.ts'
 import { acquireUserPermit } from '../user-permits.ts'
 import type { BucketListing } from './listing.ts'
-import { changedObject } from './places.ts'
+import { changedObject, readVersion } from './places.ts'
 import type { WindowFiles } from './window-files.ts'
 import type { WindowResults } from './window-results.ts'
 
@@ -136,7 +135,7 @@ export class JobWindow {
     const input = await this.#whenSpaceAllows(ref.size, signal, async () =>
       awaitsIngest(ref)
         ? await this.#listing.readNew(chunk, keep, signal)
-        : await keep(readRemoteFile(bucket.objects.file(object), signal), object.size)
+        : await keep(readVersion(this.#job.record, bucket, object, signal), object.size)
     )
     if (!signal.aborted && (awaitsIngest(ref) || input.sha256 === ref.sha256)) {
       this.#inputs.set(chunk, input)

@@ -73,7 +73,7 @@ function recordDraw(state: CoordinatorState, chunk: Chunk, latest: WorkerView): 
   chunk.drawn = [...new Map(workers.map(worker => [hostOf(worker), worker.peer])).values()]
 }
 
-function forgetDraws(chunk: Chunk): void {
+export function forgetDraws(chunk: Chunk): void {
   delete chunk.drawn
   delete chunk.wasDrawnAmongFew
 }

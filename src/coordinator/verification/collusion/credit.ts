@@ -31,7 +31,7 @@ export function runsOnCredit(turn: Turn, job: Job): number {
   const all = presentWorkers(state, job)
   // assume the timeout until measured: estimates can be wrong, and forged results are instant
   const price = chunkPrice(needs, robustDurationMs(job, all) ?? record.spec.config.taskTimeout * 1000, 1000)
-  const credits = all.map(({ peer }) => creditAt(state, peer)).sort((a, b) => Number(a - b))
+  const credits = all.map(worker => creditAt(state, worker)).sort((a, b) => Number(a - b))
   return Math.max(1, Number((credits[Math.floor((credits.length - 1) / 2)] ?? 0n) / price))
 }
 
@@ -86,10 +86,11 @@ export function runsLeftOf(state: CoordinatorState, job: Job, each: number): Map
   return new Map([...runs].map(([host, count]) => [host, max - count]))
 }
 
-/** Credit limit of a worker with default settings, in units. Grows once the base credit has been paid. */
-function creditAt({ ledger }: CoordinatorState, worker: string): bigint {
-  const paid = ledger.account(peerAccount(worker)).creditsPosted
-  return paid < BASE_CREDIT ? BASE_CREDIT : creditLimit(BASE_CREDIT, paid, 0n)
+/** A worker's credit limit if it has had no losses, in units. Grows once the base credit has been paid. */
+function creditAt({ ledger }: CoordinatorState, { peer, offer }: WorkerView): bigint {
+  const base = BigInt(offer?.baseCredit ?? BASE_CREDIT)
+  const paid = ledger.account(peerAccount(peer)).creditsPosted
+  return paid < base ? base : creditLimit(base, paid, 0n)
 }
 
 /** Number of unproven workers that must agree. */

@@ -53,10 +53,14 @@ export function countBegun(turn: Turn, job: Job, chunk: Chunk, worker: WorkerVie
   begun.set(hostOf(worker), (begun.get(hostOf(worker)) ?? 0) + 1)
 }
 
+/** Share of the chunks so far that unproven workers may always begin, so that a long job goes on proving them. */
+const RUNNING_SHARE = 0.2
+
 /** True if half the hosts are proven and unproven workers have used their share. */
 export function isUnprovenShareUsed(turn: Turn, job: Job, proven: readonly WorkerView[]): boolean {
+  const share = Math.max(1, UNPROVEN_SHARE * job.record.chunkCount, RUNNING_SHARE * job.freshFrom)
   return (
-    job.record.strangers >= Math.max(1, UNPROVEN_SHARE * job.record.chunkCount) &&
+    job.record.strangers >= share &&
     (factsOf(turn, job).isHalfProven ??=
       2 * independentAmong(eligibleStarters(turn, job, proven)) >=
       independentAmong(eligibleStarters(turn, job, awardedWorkers(turn.state, job))))

@@ -9,6 +9,7 @@ import {
   hostOf,
   largestAgreement,
   openAttempts,
+  precedes,
   resultsDiffer,
   revealedAttempts
 } from '../../attempt.ts'
@@ -50,8 +51,10 @@ export function hasIndependentQuorum(
   if (lost === Infinity) return false
   const skipped = skippedFor(state, job, chunk, value)
   const checks = Math.floor((checksOf(chunk, value).length - skipped.length - lost) / checkDiscount(state, job, chunk))
+  const needsNoProof = (voter: Attempt): boolean => voter.isCheck !== true && voters.some(it => precedes(voter, it))
   const areProven = voters.every(
-    voter => countedValue(voter) === value && isProven(state, job, voter.worker, now, voter.network)
+    voter =>
+      countedValue(voter) === value && (needsNoProof(voter) || isProven(state, job, voter.worker, now, voter.network))
   )
   if (checks > 0 && areProven) return true
   // voters may have left to shrink the host count

@@ -5,6 +5,8 @@ import { isAdaptive } from '../policy.ts'
 import {
   agreedFiles,
   attemptsIn,
+  holdersOf,
+  isLongRun,
   transitionAttempt,
   isOfHost,
   isReferenceRun,
@@ -27,7 +29,7 @@ import { type CoordinatorState, RECONNECT_GRACE_MS } from '../../state.ts'
 import { RESULTS } from '../../tables.ts'
 import type { Turn } from '../../turn.ts'
 import { closeBatches, leaveOpenBatch, noteBatchMoved, passedBatches } from './audits.ts'
-import { askForFiles, noteFilesHere } from './awaited-files.ts'
+import { askForFiles, noteFilesHere, owesFiles } from './awaited-files.ts'
 import { hasResultChecker } from './checker-verdicts.ts'
 import { decideAuditedResult, decideChunk, decideLateResults, workersOftenDiffer, type Plan } from './decide.ts'
 import { markNondeterministic } from './nondeterminism.ts'
@@ -172,6 +174,7 @@ export function onResultsStored(turn: Turn, job: Job, event: ResultsStored): voi
   const chunk = job.chunks[index]
   if (chunk === undefined || jobEnded(job.record.state)) return
   if (stored) noteFilesHere(turn, chunk, value)
+  else if (chunk.state === 'ACTIVE' && !holdersOf(chunk, value).some(holder => owesFiles(turn.state, holder))) return
   else if (chunk.state === 'ACTIVE' && (hasResultChecker(job) || job.live.resultChecksDue.has(index))) {
     dropUnchecked(turn, job, chunk, { values: [value], unavailableAt })
     reviewChunk(turn, job, chunk)
@@ -229,7 +232,7 @@ function finalizeChunk(turn: Turn, job: Job, chunk: Chunk): void {
   const winners = attemptsIn(chunk, 'VERIFIED')
   const files = agreedFiles(winners.filter(({ result }) => result.value === chunk.value)) ?? []
   turn.write(RESULTS.put([record.id, chunk.index], files))
-  if (hasResultChecker(job) || chunk.verdicts !== undefined)
+  if (hasResultChecker(job) || chunk.verdicts !== undefined || winners.some(isLongRun))
     turn.effect({ kind: 'accept-files', files: winners.flatMap(({ result }) => result.files ?? []) })
   const delivered = winners.find(({ result }) => result.value === chunk.value)
   if (delivered !== undefined && ignoresFiles(record.spec))

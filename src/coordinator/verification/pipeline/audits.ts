@@ -20,6 +20,7 @@ import {
   countedValue,
   hostOf,
   openAttempts,
+  precedes,
   type RevealedAttempt,
   revealedAttempts
 } from '../../attempt.ts'
@@ -35,15 +36,23 @@ import { scansPool } from '../../scheduling/pool-scans.ts'
 import { countSample } from './coverage.ts'
 
 // An established worker's results are audited in batches. When a batch closes, a random draw selects results for other
-// workers to rerun. If these match, the whole batch is accepted.
+// workers to rerun. If these match, the whole batch is accepted. The draw may select none of a small batch, which is
+// then accepted if the worker has passed an audit in this job.
 
 /** A result that waits for its batch to be closed, or to pass its audits. */
 type Member = AttemptContext<CommittedAttempt | RevealedAttempt>
 
 export function addToOpenBatch(turn: Turn, { job, chunk, attempt }: AttemptContext): void {
-  const batch = job.live.openBatches.get(attempt.worker) ?? { since: turn.now, members: new Map<number, number>() }
+  // where a small batch costs no more audits, a long task's result need not wait for others
+  const since = acceptsRandomRounding(turn, attempt.worker) ? attempt.leasedAt : turn.now
+  const batch = job.live.openBatches.get(attempt.worker) ?? { since, members: new Map<number, number>() }
   batch.members.set(chunk.index, attempt.epoch)
   job.live.openBatches.set(attempt.worker, batch)
+}
+
+/** Workers up to 0.6 take a draw without an audit for a forgery. */
+function acceptsRandomRounding({ state }: Turn, worker: string): boolean {
+  return state.workers.get(worker)?.offer?.acceptsRandomRounding === true
 }
 
 /** A replicated result is compared directly, so it leaves its batch. */
@@ -58,8 +67,11 @@ export function leaveOpenBatch({ job, chunk, attempt }: AttemptContext): void {
 export function emptyOpenBatch(turn: Turn, job: Job, worker: string): void {
   const batch = job.live.openBatches.get(worker)
   if (batch === undefined || reputationLevelOf(turn.state, job, worker, turn.now) === 'established') return
-  job.live.openBatches.delete(worker)
-  for (const { chunk } of membersOf(job, batch.members)) {
+  for (const member of membersOf(job, batch.members)) {
+    const { chunk } = member
+    // it has newcomers' results too, and no further run will ask for this one: the batch closes, and is audited whole
+    if (openAttempts(chunk).length > 1) continue
+    leaveOpenBatch(member)
     chunk.quorum = Math.max(2, chunk.quorum)
     requeue(turn, job, chunk)
   }
@@ -77,7 +89,8 @@ export function closeBatches(turn: Turn, job: Job): void {
     const batch = job.live.openBatches.get(worker)
     if (batch === undefined) continue
     const { since, members } = batch
-    const isLast = isAtRest || (pendingChunks(job) === 0 && !worksOn(turn, job, worker))
+    const isLeaving = turn.state.workers.get(worker)?.draining === true
+    const isLast = isAtRest || isLeaving || (pendingChunks(job) === 0 && !worksOn(turn, job, worker))
     if (members.size < BATCH_SIZE && turn.now - since < BATCH_MS && !isLast) continue
     job.live.openBatches.delete(worker)
     // audits in one numeric class say nothing of results in another, which may be one that no other worker has
@@ -108,11 +121,13 @@ function closeBatch(turn: Turn, job: Job, worker: string, members: readonly Memb
   ])
   const passed = passesFor(turn.state, job, worker, turn.now, committed[0]?.attempt.network)
   const rate = auditRate(passed, job.policy)
-  const drawn = drawBatch(seed, jobId, results, rate)
+  const isFirst = !job.live.auditedWorkers.has(worker) && !hasOpenAudit(job, worker)
+  const rounding = acceptsRandomRounding(turn, worker) && !isFirst ? 'random' : 'up'
+  const drawn = drawBatch(seed, jobId, results, rate, rounding)
   // A worker that knows its secrets can steer the draw, so draw again with undisclosed ones. They cannot derive from
   // the seed, which a job receipt from the lost ledger may have published.
   const secretSeed = areLotsKnown === true ? String(turn.state.chance()) : ''
-  const secret = areLotsKnown === true ? drawBatch(secretSeed, jobId, results, rate) : undefined
+  const secret = areLotsKnown === true ? drawBatch(secretSeed, jobId, results, rate, rounding) : undefined
   const id = `${turn.state.incarnation}.${++turn.state.batchId}`
   for (const [place, found] of committed.entries()) {
     const { chunk, attempt } = found
@@ -125,18 +140,23 @@ function closeBatch(turn: Turn, job: Job, worker: string, members: readonly Memb
     turn.askReveal(worker, id, { ...idOf(found), commitment: commitment.hash }, { drawFollows: true })
     turn.saveChunk(job, chunk)
   }
-  const draw = { results, drawn: [...drawn], passes: passed }
-  job.live.batches.set(id, {
+  const batch: Batch = {
     id,
     worker,
-    draw,
+    draw: { results, drawn: [...drawn], passes: passed, ...(rounding === 'up' ? {} : { rounding }) },
+    isExempt: drawn.size + (secret?.size ?? 0) === 0,
     members: new Map(results.map(([chunk, epoch]) => [chunk, epoch])),
     passed: 0,
     dirty: true,
     line: { host: hostOf((committed[0] as Member).attempt), place: turn.state.batchId, overtakenBy: 0 }
-  })
-  saveBatch(turn, job, id, { worker, draw })
+  }
+  job.live.batches.set(id, batch)
+  saveBatch(turn, job, batch)
   job.record.checks.batches++
+}
+
+function hasOpenAudit(job: Job, worker: string): boolean {
+  return [...job.live.batches.values()].some(batch => batch.worker === worker && !batch.isExempt)
 }
 
 function hashOf({ commitment }: Attempt): Uint8Array {
@@ -161,7 +181,10 @@ export function* passedBatches(turn: Turn, job: Job): Generator<readonly Member[
       drawAll(members)
     if (members.some(({ attempt }) => attempt.state === 'COMMITTED')) continue
     const drawn = members.filter(({ attempt }) => attempt.commitment?.auditBy !== undefined)
-    if (drawn.length === 0 && batch.passed > 0) {
+    const hasPassed = batch.passed > 0 || (batch.isExempt && job.live.auditedWorkers.has(batch.worker))
+    // a machine that has broken since its last job must not get results in
+    if (drawn.length === 0 && !hasPassed && batch.isExempt && hasOpenAudit(job, batch.worker)) continue
+    if (drawn.length === 0 && hasPassed) {
       if (batch.heldSince === undefined && awaitsEarlierAudits(turn, job, batch, members.length)) continue
       const since = (batch.heldSince ??= turn.now)
       const open = contradictedIn(turn, job)
@@ -179,6 +202,10 @@ export function* passedBatches(turn: Turn, job: Job): Generator<readonly Member[
       drawn.push(...drawAll(members))
     }
     if (drawn.length === 0) drawn.push(drawNext(job, members))
+    if (batch.isExempt) {
+      batch.isExempt = false
+      saveBatch(turn, job, batch)
+    }
     for (const member of drawn) startAudit(turn, member)
   }
 }
@@ -232,8 +259,12 @@ function contradictedSince(state: CoordinatorState, { appClass, record }: Job): 
   return since
 }
 
-/** Ignores a result that alone owes its files: withholding them could force all other results to be rerun. */
+/**
+ * Ignores a result that alone owes its files: withholding them could force all other results to be rerun. So could a
+ * disposable key that begins chunks.
+ */
 function contradicts(state: CoordinatorState, other: RevealedAttempt, audited: RevealedAttempt): boolean {
+  if (precedes(other, audited)) return false
   return countedValue(other) !== countedValue(audited) && (owesFiles(state, audited) || !owesFiles(state, other))
 }
 
@@ -298,14 +329,24 @@ function drawNext(job: Job, members: readonly Member[]): Member {
 function startAudit(turn: Turn, { job, chunk, attempt }: Member): void {
   if (chunk.audit !== undefined) return
   const needsReference =
-    attempt.commitment?.auditBy === 'trusted' && canRunReference(turn.state, job, chunkNumericClass(chunk))
+    attempt.commitment?.auditBy === 'trusted' &&
+    canRunReference(turn.state, job, chunkNumericClass(chunk)) &&
+    referenceBacklogMs(job) < MAX_REFERENCE_BACKLOG_MS
   chunk.audit = needsReference ? 'trusted' : 'any'
   job.record.checks.audits++
   if (!needsReference) {
-    chunk.quorum = 2
+    chunk.quorum = 2 + revealedAttempts(chunk).filter(other => precedes(other, attempt)).length
     requeue(turn, job, chunk)
   }
   turn.saveChunk(job, chunk)
+}
+
+/** The coordinator makes one run at a time, so with long tasks and many workers it cannot do its share of audits. */
+const MAX_REFERENCE_BACKLOG_MS = 3_600_000
+
+function referenceBacklogMs(job: Job): number {
+  const waiting = chunksAt(job, job.active).filter(({ audit, disputed }) => audit === 'trusted' || disputed)
+  return waiting.length * job.durations.value
 }
 
 /** A chunk with a result of a batch was decided. @param passed by an audit that agreed */
@@ -313,7 +354,11 @@ export function noteBatchMoved(job: Job, { commitment }: Attempt, passed: boolea
   const batch = job.live.batches.get(commitment?.batch?.id ?? '')
   if (batch === undefined) return
   batch.dirty = true
-  if (passed) batch.passed++
+  if (!passed) return
+  batch.passed++
+  if (job.live.auditedWorkers.has(batch.worker)) return
+  job.live.auditedWorkers.add(batch.worker)
+  for (const other of job.live.batches.values()) if (other.worker === batch.worker) other.dirty = true
 }
 
 /** Results in pending batches that no other worker has run. */
@@ -348,13 +393,16 @@ function membersOf(job: Job, members: ReadonlyMap<number, number>): Member[] {
 }
 
 /** Persists the draw for disclosure to the worker and for the job receipt. */
-function saveBatch(turn: Turn, job: Job, id: string, batch: StoredBatch): void {
-  turn.write(BATCHES.put([job.record.id, id], batch))
+function saveBatch(turn: Turn, job: Job, { id, worker, draw, isExempt, passed }: Batch, told?: true): void {
+  const marks = { isExempt: isExempt || undefined, hasPassed: passed > 0 || undefined, told }
+  turn.write(BATCHES.put([job.record.id, id], { worker, draw, ...marks }))
 }
 
-/** Restores a stored batch; undefined if its draw was already disclosed. */
-export function undisclosedBatch(id: string, { worker, draw, told }: StoredBatch): Batch | undefined {
-  return told === true ? undefined : { id, worker, draw, members: new Map(), passed: 0, dirty: true }
+/** Loads a stored batch, unless its draw was already disclosed. */
+export function loadBatch({ live }: Job, id: string, { worker, draw, isExempt, hasPassed, told }: StoredBatch): void {
+  if (hasPassed === true) live.auditedWorkers.add(worker)
+  if (told === true) return
+  live.batches.set(id, { id, worker, draw, isExempt: isExempt === true, members: new Map(), passed: 0, dirty: true })
 }
 
 /**
@@ -375,8 +423,9 @@ function endBatch(turn: Turn, job: Job, batch: Batch): void {
 }
 
 /** Discloses a decided batch's secrets, so that the worker can verify the draw. */
-export function discloseDraw(turn: Turn, job: Job, { id, worker, draw }: Batch): void {
+export function discloseDraw(turn: Turn, job: Job, batch: Batch): void {
   const { record } = job
+  const { worker, draw } = batch
   turn.send(worker, {
     draw: {
       jobId: record.id,
@@ -385,5 +434,5 @@ export function discloseDraw(turn: Turn, job: Job, { id, worker, draw }: Batch):
       drawn: [...draw.drawn]
     }
   })
-  saveBatch(turn, job, id, { worker, draw, told: true })
+  saveBatch(turn, job, batch, true)
 }

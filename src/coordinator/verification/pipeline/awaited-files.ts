@@ -4,6 +4,7 @@ import {
   type Attempt,
   holdersOf,
   hostOf,
+  isLongRun,
   type RevealedAttempt,
   revealedAttempts,
   undelivered
@@ -26,9 +27,31 @@ const MAX_FETCHES_PER_HOST = 4
 
 /** Fetches the files of a result from workers that gave it. */
 export function askForFiles(turn: Turn, job: Job, chunk: Chunk, holders: readonly RevealedAttempt[]): void {
+  for (const holder of holders) if (!hasFilesHere(turn.state, holder)) awaitedOf(turn, holder).state = 'asked'
+  fetchFiles(turn, job, chunk, holders)
+}
+
+/**
+ * Fetches the files of long runs that wait for other runs, while their workers are online. Nothing waits for this
+ * fetch, and its failure counts against nobody. A direct job has no disk space for such files.
+ */
+export function prefetchFiles(turn: Turn, job: Job): void {
+  const { state } = turn
+  if (job.record.direct !== undefined || state.isFull === true) return
+  for (const chunk of chunksAt(job, job.active))
+    for (const attempt of chunk.state === 'ACTIVE' ? revealedAttempts(chunk) : []) {
+      if (!isLongRun(attempt) || state.workers.get(attempt.worker)?.connected !== true) continue
+      const isRequested = ({ result }: RevealedAttempt): boolean =>
+        job.live.prefetched.has(result) || state.awaitedFiles.has(result)
+      if (holdersOf(chunk, attempt.result.value).some(isRequested)) continue
+      job.live.prefetched.add(attempt.result)
+      fetchFiles(turn, job, chunk, [attempt])
+    }
+}
+
+function fetchFiles(turn: Turn, job: Job, chunk: Chunk, holders: readonly RevealedAttempt[]): void {
   const [first] = holders
   const value = first?.result.value ?? ''
-  for (const holder of holders) if (!hasFilesHere(turn.state, holder)) awaitedOf(turn, holder).state = 'asked'
   turn.effect({
     kind: 'fetch-results',
     jobId: job.record.id,

@@ -6,6 +6,7 @@ import { isAuthoritative } from '../attempt-policy.ts'
 import { checksEachResult } from './checker-verdicts.ts'
 import { blindChunks } from './unchecked.ts'
 import { setCoverage } from '../../job-counts.ts'
+import { auditRate, MIN_AUDIT_RATE } from '../../../verification/worker-reputation.ts'
 
 /** Counts a stored result by how it was checked. Call it again when the result gains a supporter. */
 export function countCoverage(job: Job, chunk: Chunk, kind = coverageKindOf(job, chunk)): void {
@@ -21,12 +22,16 @@ function coverageKindOf(job: Job, chunk: Chunk): CoverageKind {
 }
 
 /** Records the sample by which a batch is accepted. */
-export function countSample({ record }: Job, { draw, passed }: Batch): void {
-  const size = draw.results.length
-  const audited = Math.min(passed, draw.drawn.length)
+export function countSample({ record, policy }: Job, { draw, passed }: Batch): void {
+  const results = draw.results.length
+  // whether or not this one was audited, each wrong result in it had that chance to be found
+  const isByChance = draw.rounding === 'random' && auditRate(draw.passes, policy) * results < 1
+  const size = isByChance ? 1 : results
+  const audited = isByChance ? MIN_AUDIT_RATE : Math.min(passed, draw.drawn.length)
   const { samples = [] } = record
   const known = samples.find(other => other.size === size && other.audited === audited)
-  record.samples = [...samples.filter(other => other !== known), { size, audited, batches: (known?.batches ?? 0) + 1 }]
+  const batches = (known?.batches ?? 0) + results / size
+  record.samples = [...samples.filter(other => other !== known), { size, audited, batches }]
 }
 
 const ALPHA = 0.05

@@ -17,6 +17,7 @@ import {
   attemptsIn,
   countedValue,
   holdersOf,
+  precedes,
   type RevealedAttempt,
   revealedAttempts
 } from '../../attempt.ts'
@@ -249,11 +250,10 @@ function decideByReplicas(state: CoordinatorState, job: Job, chunk: Chunk, now: 
 /** The results are not credible enough: one more run is needed, unless one is under way. */
 function seekCredibility(state: CoordinatorState, job: Job, chunk: Chunk, missing: number): Plan {
   const revealed = attemptsIn(chunk, 'REVEALED')
-  const [only] = revealed
   // its batch may have passed while another result of the chunk waited for the result checker
-  const isInBatch =
-    revealed.length === 1 && only !== undefined && job.live.batches.has(only.commitment?.batch?.id ?? '')
-  if (isInBatch && chunk.audit === undefined && !chunk.disputed) return { kind: 'wait-for-batch', attempt: only }
+  const batched = revealed.find(({ commitment }) => job.live.batches.has(commitment?.batch?.id ?? ''))
+  const restsOnBatch = batched !== undefined && revealed.every(other => other === batched || precedes(other, batched))
+  if (restsOnBatch && chunk.audit === undefined && !chunk.disputed) return { kind: 'wait-for-batch', attempt: batched }
   const isOvertaken = (run: Attempt): boolean =>
     run.isCheck !== true || (revealed.some(({ epoch }) => epoch > run.epoch) && lacksChecks(state, job, chunk))
   const overtaken = attemptsIn(chunk, 'LEASED', 'RUNNING').filter(run => !isAuthoritative(run) && isOvertaken(run))
@@ -261,6 +261,9 @@ function seekCredibility(state: CoordinatorState, job: Job, chunk: Chunk, missin
     return { kind: 'recall', attempts: overtaken }
   if (revealed.length === 0 || !needsAnotherRun(chunk, missing)) return { kind: 'ask-for-reveals' }
   if (attemptsWanted(chunk) > 0) return { kind: 'wait', for: 'run' }
+  // the second run of an unproven worker's chunk is a volunteer's
+  if (chunk.quorum === 1 && revealed.length === 1 && chunk.audit === undefined && !chunk.disputed)
+    return { kind: 'run-again' }
   const isAtRunLimit = chunk.quorum >= maxRunsOf(state, job, chunk)
   const hasReference = canRunReference(state, job, chunkNumericClass(chunk))
   // otherwise each review of a queued reference run would raise the quorum, until the run limit waives checks

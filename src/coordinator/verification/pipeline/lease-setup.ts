@@ -7,8 +7,9 @@ import { recordExcludedShare } from '../collusion/excluded-hosts.ts'
 import { countBegun } from '../collusion/unproven-workers.ts'
 import { countRun } from '../collusion/turn-facts.ts'
 import { comparesByClass } from '../comparability.ts'
-import { isAdaptive, type VerificationPolicy } from '../policy.ts'
+import { isAdaptive, mayCollude, type VerificationPolicy } from '../policy.ts'
 import { hasOwnChecker } from './checker-verdicts.ts'
+import { provenAwards } from '../collusion/verifiers.ts'
 
 /** Sets the chunk's quorum and updates the collusion rules' counters. Call it before adding the new attempt. */
 export function prepareVerification(
@@ -19,11 +20,16 @@ export function prepareVerification(
   policy: VerificationPolicy
 ): void {
   if (policy === 'probation') countBegun(turn, job, chunk, worker)
-  if (isAdaptive(job) && isUntouched(chunk)) chunk.quorum = policy === 'probation' ? 2 : 1
+  if (isAdaptive(job) && isUntouched(chunk)) chunk.quorum = policy === 'probation' ? newcomerQuorum(turn, job) : 1
   if (openAttempts(chunk).length === 0) delete chunk.leftOutShare
   if (comparesByClass(job) || revealedAttempts(chunk).length > 0) recordExcludedShare(turn.state, job, chunk)
   job.live.drawnVerifiers.delete(chunk.index)
   countRun(turn, job, worker)
+}
+
+/** Where established workers do the checks, one check is enough, and it waits until the newcomer has delivered. */
+function newcomerQuorum(turn: Turn, job: Job): number {
+  return provenAwards(turn, job).some(({ peer }) => mayCollude(turn, job, peer)) ? 1 : 2
 }
 
 /** True when a trusted worker's result will be the chunk's only one, so that there is nothing to copy. */

@@ -31,8 +31,9 @@ export function contradictsReference(
   { result: { value } }: RevealedAttempt
 ): boolean {
   if (countedValue(attempt) === value) return false
-  if (comparesContent(job)) return verdictAbout(job, chunk, attempt, value) !== undefined
-  return !hasOwnChecker(job) || verdictAbout(job, chunk, attempt, value) === 'no'
+  const verdict = verdictAbout(job, chunk, attempt, value)
+  if (comparesContent(job)) return verdict !== undefined && verdict !== 'yes'
+  return !hasOwnChecker(job) || verdict === 'no'
 }
 
 /** True when the chunk needs a repeat run that has not started yet. */

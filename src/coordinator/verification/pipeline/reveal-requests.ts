@@ -2,14 +2,17 @@ import { reason } from '../../../model/reasons.ts'
 import type { Commit } from '../../../protocol/control.ts'
 import { fromHex, hex } from '../../../util/hex.ts'
 import { merkleRoot } from '../../../util/merkle-tree.ts'
-import { type Attempt, attemptsIn, commitAttempt, type CommittedAttempt, hostOf } from '../../attempt.ts'
 import {
-  recallSuperseded,
-  findAttempt,
-  releaseAttemptSlot,
-  requeue,
-  notifyAccepted
-} from '../../scheduling/attempts.ts'
+  type Attempt,
+  attemptsIn,
+  commitAttempt,
+  type CommittedAttempt,
+  demoteChecks,
+  hostOf,
+  isLongRun,
+  openAttempts
+} from '../../attempt.ts'
+import { recallSuperseded, findAttempt, releaseAttemptSlot, notifyAccepted } from '../../scheduling/attempts.ts'
 import { comparesBytes } from '../comparability.ts'
 import { isAdaptive } from '../policy.ts'
 import { reputationLevelOf } from '../trust.ts'
@@ -19,6 +22,7 @@ import { addToOpenBatch, leaveOpenBatch } from './audits.ts'
 import { attemptPolicy, isAuthoritative } from '../attempt-policy.ts'
 import { noteRunnable } from './exclusions.ts'
 import { tallyOf } from '../tallies.ts'
+import { forgetDraws } from '../collusion/check-draws.ts'
 
 /** A message this soon after a request may have crossed it, as when the coordinator was suspended. */
 const IN_FLIGHT_MS = 1000
@@ -91,45 +95,61 @@ function noteSlotFree(turn: Turn, peer: string): number | undefined {
   return freeAt
 }
 
-/** Requests reveals once enough workers have committed, so that none can copy another's result. */
+/**
+ * Requests reveals once enough workers have committed. A long run's result is revealed at once, since its machine may
+ * be offline by then.
+ */
 export function askForReveals(turn: Turn, job: Job, chunk: Chunk): void {
   const bound = attemptsIn(chunk, 'COMMITTED', 'REVEALED')
-  const [first] = bound
-  if (bound.length === 1 && first !== undefined && waitsForBatch(job, chunk, first)) {
-    keepForBatch(turn, { job, chunk, attempt: first })
-    return
-  }
+  const batched = bound.find(attempt => joinsBatch(turn, { job, chunk, attempt }))
+  const isReady = openAttempts(chunk).every(other => other === batched || other.state === 'REVEALED')
+  if (batched !== undefined && (isReady || chunk.quorum === 1)) keepForBatch(turn, { job, chunk, attempt: batched })
   const areEnough = bound.some(isAuthoritative) || chunk.disputed || bound.length >= chunk.quorum
-  if (!areEnough) return
   for (const attempt of bound) {
-    if (attempt.state !== 'COMMITTED' || attempt.reveal.askedAt !== undefined) continue
+    if (attempt === batched || attempt.state !== 'COMMITTED' || attempt.reveal.askedAt !== undefined) continue
+    if (!areEnough && !isLongRun(attempt)) continue
     leaveOpenBatch({ job, chunk, attempt })
     askForReveal(turn, { job, chunk, attempt })
   }
 }
 
-/** True for the only result of a chunk that no other run is meant to check. */
-function waitsForBatch(job: Job, chunk: Chunk, attempt: Attempt): boolean {
-  return (
+/** True for an established worker's result that no other run is meant to check. */
+function joinsBatch(turn: Turn, { job, chunk, attempt }: AttemptContext): boolean {
+  const mayJoin =
     isAdaptive(job) &&
     attemptPolicy(attempt).audit === 'batch' &&
     !chunk.disputed &&
-    chunk.quorum === 1 &&
     attempt.state === 'COMMITTED' &&
     attempt.commitment.batch === undefined &&
     attempt.reveal.askedAt === undefined
+  if (!mayJoin || reputationLevelOf(turn.state, job, attempt.worker, turn.now) !== 'established') return false
+  if (chunk.quorum === 1) return attemptsIn(chunk, 'COMMITTED', 'REVEALED').length === 1
+  return checksNewcomersOnly(chunk, attempt)
+}
+
+/**
+ * An established worker's check of newcomers joins its batch like a result of its own. If it backs an accomplice's
+ * forgery, it risks an audit as it would alone. So no third run is needed.
+ */
+function checksNewcomersOnly(chunk: Chunk, check: Attempt): boolean {
+  if (check.ofNewcomer === true || chunk.audit !== undefined || chunk.unable !== undefined) return false
+  const others = openAttempts(chunk).filter(other => other !== check)
+  return (
+    chunk.quorum <= others.length + 1 &&
+    others.every(
+      ({ ofNewcomer, epoch, commitment }) => ofNewcomer === true && epoch < check.epoch && !commitment?.batch
+    )
   )
 }
 
-/** Adds the result to its worker's audit batch, or replicates it if the worker is no longer established. */
+/** The chunk starts anew as this worker's: only an audit counts as a check of it. */
 function keepForBatch(turn: Turn, found: AttemptContext): void {
-  const { job, chunk, attempt } = found
-  if (reputationLevelOf(turn.state, job, attempt.worker, turn.now) === 'established') {
-    addToOpenBatch(turn, found)
-    return
-  }
-  chunk.quorum = 2
-  requeue(turn, job, chunk)
+  const { job, chunk } = found
+  addToOpenBatch(turn, found)
+  if (!chunk.attempts.some(({ isCheck }) => isCheck === true)) return
+  demoteChecks(chunk)
+  forgetDraws(chunk)
+  turn.saveChunk(job, chunk)
 }
 
 /** Sends or repeats a reveal request. */

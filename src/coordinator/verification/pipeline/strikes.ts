@@ -135,7 +135,7 @@ export function chargeHost(
   if (chargeRejectedResult(turn, job, attempt, verdict)) return
   const { state, now } = turn
   const others = chunksAt(job, job.active).filter(chunk => chunk !== decided)
-  savePenalty(turn, withoutPasses(reputationOf(state, attempt.worker), job.appClass))
+  savePenalty(turn, withoutPasses(reputationOf(state, attempt.worker), job.appClass, now))
   for (const worker of awardedWorkers(state, job))
     if (leaseQuotaObstacle(state, job, worker, now) !== undefined) job.live.awards.delete(worker.peer)
   // spare keys with accepted results: they may be honest neighbors
@@ -168,7 +168,7 @@ export function demoteWorker(turn: Turn, { job, chunk: audited, attempt }: Attem
   const reputation = reputationOf(state, worker)
   // other jobs need one review only: they have not relied on its reputation since
   const jobs = passesOf(reputation, job.appClass, now) === 0 ? [job] : jobsLike(state, job)
-  savePenalty(turn, withoutPasses(reputation, job.appClass))
+  savePenalty(turn, withoutPasses(reputation, job.appClass, now))
   for (const each of jobs) {
     penalizeHost(turn, each, { worker, hosts }, accuserIn(state, job), each === job ? audited.index : undefined)
     for (const chunk of chunksAt(each, [...each.unpaid, ...each.active]))
@@ -230,7 +230,7 @@ function penalizeHost(
       if (other === undefined || other.worker === worker || chunk.state !== 'VERIFIED' || chunk.index === penalizedAt)
         continue
       if (passesOf(reputationOf(turn.state, other.worker), job.appClass, turn.now) > 0)
-        savePenalty(turn, withoutPasses(reputationOf(turn.state, other.worker), job.appClass))
+        savePenalty(turn, withoutPasses(reputationOf(turn.state, other.worker), job.appClass, turn.now))
       reviewOnce(turn, job, chunk, other)
     }
     doubtPaidResults(turn, job, host)
@@ -282,7 +282,7 @@ export function rejectAndStrike(
   })
 }
 
-/** Strikes a worker and revokes results that rely on it alone. A second strike bans it. */
+/** Strikes a worker and revokes results that rely on it alone. A second one can ban it. */
 export function strike(turn: Turn, incident: Incident): void {
   const { worker, jobId, chunk, evidence } = incident
   const accuser = accuserFor(turn.state, incident)
@@ -290,7 +290,9 @@ export function strike(turn: Turn, incident: Incident): void {
   const hosts = new Map<string, ReadonlySet<string>>()
   for (const job of turn.state.openJobs)
     hosts.set(job.appClass, new Set([...(hosts.get(job.appClass) ?? []), ...provenHostsOf(turn, job, worker)]))
-  const reputation = withStrike(reputationOf(turn.state, worker), turn.now, accuser)
+  const struck = withStrike(reputationOf(turn.state, worker), turn.now, accuser)
+  // only an accuser's first strike clears all passes
+  const reputation = withoutPasses(struck, turn.state.jobs.get(jobId)?.appClass ?? '', turn.now)
   savePenalty(turn, reputation)
   turn.saveIncident(incident)
   turn.warn(`worker struck: ${incident.reason.text}`, { worker, job: jobId, chunk, account: peerAccount(worker) })

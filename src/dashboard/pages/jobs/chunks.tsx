@@ -66,6 +66,7 @@ function ChunkPage({ job, chunk }: { job: ListedJob; chunk: number }) {
             <StepBadge step={CHUNK_STEPS[steps[chunk] ?? 0] ?? 'waiting'} />
             <MutedText>
               {view.app}, input of {bytes(view.input.size)}
+              {view.inputPath !== undefined && ` from ${view.inputPath}`}
             </MutedText>
           </Group>
           {view.error !== undefined && view.attempts.every(({ reason }) => reason === undefined) && (

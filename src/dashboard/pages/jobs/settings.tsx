@@ -24,7 +24,8 @@ const FIELDS: Readonly<Record<Exclude<keyof JobSettings, 'check' | 'compare' | '
   determinism: { type: 'string', enum: ['bitwise', 'class', 'fuzzy'], title: 'How results are compared' },
   retries: { type: 'integer', minimum: 0, maximum: 100, title: 'Retries per chunk' },
   priority: { type: 'integer', minimum: -100, maximum: 100, title: 'Priority' },
-  allowPartial: { type: 'boolean', title: 'Deliver partial results if some chunks fail' }
+  allowPartial: { type: 'boolean', title: 'Deliver partial results if some chunks fail' },
+  overwriteInput: { type: 'boolean', title: 'Let results replace input objects of the same name' }
 }
 
 interface SettingsFieldsProps {

@@ -117,6 +117,12 @@ export function BucketOutput({ draft: { destination = '', config }, onChange }: 
         checked={isValid && direct === true}
         onChange={event => onChange({ config: event.currentTarget.checked ? { ...others, direct: true } : others })}
       />
+      <Checkbox
+        label="Name each result after its input"
+        description="2026/oslo.wav gives 2026/oslo.txt"
+        checked={config['nameByInput'] === true}
+        onChange={event => onChange({ config: { ...config, nameByInput: event.currentTarget.checked } })}
+      />
     </Stack>
   )
 }

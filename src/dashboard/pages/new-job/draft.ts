@@ -77,6 +77,7 @@ const INHERITABLE: Readonly<Record<SettingWith<'inheritable'> | 'maxTaskRetries'
   allowPartial: true,
   trust: true,
   allowWasm: true,
+  nameByInput: true,
   parallel: true,
   isolation: true,
   isTestJob: true

@@ -5,6 +5,7 @@ import { requestApi, isWithoutChunks } from '../../connection.ts'
 import { StatTile } from '../../parts/shell.tsx'
 import { QueryView, MutedText, sentence } from '../../parts/states.tsx'
 import { byc, bytes, count, countOf, duration } from '../../format.ts'
+import { STAGING_COST } from '../../../model/direct.ts'
 import { reuseLines } from '../../../model/reuse.ts'
 import { sharedAddressText } from '../../../model/shared-address.ts'
 import { tabSupportText } from '../../../model/tab-support.ts'
@@ -31,7 +32,21 @@ export function PlanOf({ body, hasData }: { body: object; hasData: boolean }) {
     return <MutedText>Add data to see the estimated time and cost.</MutedText>
   return (
     <QueryView of={plan}>
-      {({ placed, missing, chunks, eta, price, workers, chunk, reuse, sharedAddress, browserTabs, egress }) => (
+      {({
+        placed,
+        missing,
+        chunks,
+        eta,
+        price,
+        workers,
+        chunk,
+        reuse,
+        sharedAddress,
+        browserTabs,
+        egress,
+        refusal,
+        warnings
+      }) => (
         <>
           <div className="figures">
             <StatTile name="Chunks">{count(chunks.count)}</StatTile>
@@ -42,17 +57,20 @@ export function PlanOf({ body, hasData }: { body: object; hasData: boolean }) {
           {egress !== undefined && (
             <MutedText>
               It reads about {bytes(egress.bytes.typical)} from the bucket
-              {egress.isDirect ? ', and leaves its data there' : ''}.
+              {egress.isDirect ? `, and leaves its data there: ${STAGING_COST}` : ''}.
               {egress.refusal && ` ${sentence(egress.refusal.message)} ${sentence(egress.refusal.remedy ?? '')}`}
             </MutedText>
           )}
           {reuse !== undefined && <MutedText>{reuseLines(reuse).map(sentence).join(' ')}</MutedText>}
+          {warnings !== undefined && <MutedText>{warnings.map(sentence).join(' ')}</MutedText>}
           <MutedText>
-            {placed
-              ? `${countOf(workers.matching, 'machine')} can run it. ${SOURCES[chunk.source]}`
-              : missing === undefined
-                ? 'No machine can run it now.'
-                : `${sentence(missing.reason.text)} ${sentence(missing.remedy)}`}
+            {refusal !== undefined
+              ? `${sentence(refusal.message)} ${sentence(refusal.remedy ?? '')}`
+              : placed
+                ? `${countOf(workers.matching, 'machine')} can run it. ${SOURCES[chunk.source]}`
+                : missing === undefined
+                  ? 'No machine can run it now.'
+                  : `${sentence(missing.reason.text)} ${sentence(missing.remedy)}`}
           </MutedText>
           {browserTabs !== undefined && <MutedText>{sentence(tabSupportText(browserTabs))}</MutedText>}
         </>

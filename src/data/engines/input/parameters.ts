@@ -24,7 +24,7 @@ export const TABLE_INPUT = {
       { type: 'string', maxLength: 256 },
       { type: 'integer', minimum: 1 }
     ],
-    description: 'Name or number of the sheet of a workbook; the first with data if not given'
+    description: 'Name or number of the sheet of a workbook; the first visible one with data if not given'
   },
   ...TEXT_INPUT
 } as const

@@ -30,7 +30,7 @@ const NOT_TEXT: readonly (readonly [magic: RegExp, what: string, remedy: string]
   [/^(1f8b|28b52ffd)/, 'compressed twice', 'decompress it once first'],
   [/^504b0304/, 'a workbook or another zip file', 'read a workbook by "rows", and unpack a zip file first'],
   [/^d0cf11e0/, 'a legacy or encrypted Office document', 'save it as xlsx without a password, or as CSV'],
-  [/^5041523115/, 'Parquet', 'give it the extension .parquet, and cut it by "rows", "range" or "key"']
+  [/^5041523115/, 'Parquet', 'cut it by "rows", "range" or "key"; join such results by "sorted" or "passthrough"']
 ]
 
 /**

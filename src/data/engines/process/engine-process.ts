@@ -35,7 +35,7 @@ export interface ProcessLimits {
 }
 
 /** Markers sent before and after the bytes of a chunk. */
-type ChunkMarker = 'chunk' | 'end'
+type ChunkMarker = { readonly startOf: ChunkData['file'] } | 'end'
 
 /** Stands for bytes of a chunk that the node reads from an input file itself. */
 export interface SourceRange {
@@ -65,8 +65,8 @@ export function isolatedPartitioner(engine: Partitioner, limits: ProcessLimits):
       const files = source.map(({ path, size }) => ({ path, size }))
       const dir = limits.scratch && resolvePath(limits.scratch.dir)
       const items = readRanges(link.stream('partition', engine.name, files, params, options, dir), source, signal)
-      for await (const _start of items) {
-        const chunk = chunkFrom(items)
+      for await (const marker of items) {
+        const chunk = { ...chunkFrom(items), file: (marker as Exclude<ChunkMarker, 'end'>).startOf }
         yield chunk
         for await (const _ of chunk) continue
       }

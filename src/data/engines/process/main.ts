@@ -84,7 +84,7 @@ async function* readRange(
 
 async function* partition(...call: PartitionCall): AsyncGenerator<ChunkItem> {
   for await (const chunk of chunksOf(...call)) {
-    yield 'chunk'
+    yield { startOf: chunk.file }
     for (const segment of chunk.segments?.() ?? [chunk]) {
       const range = ranges.get(segment)
       if (range === undefined) yield* segment

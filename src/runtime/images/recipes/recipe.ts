@@ -9,6 +9,7 @@ import { realLocation, RootedDir } from '../../../fs/rooted-dir.ts'
 import { isRedirected } from '../../../fs/ownership.ts'
 import { fileText } from '../../../fs/read-file.ts'
 import { mayContain } from '../../../fs/entries.ts'
+import { parseJsonObject } from '../../../util/parse-json-object.ts'
 
 const Name = Type.String({ minLength: 1, maxLength: 256 })
 /** Prevents option injection into apt, by a leading hyphen or by the path of a package with such a name. */
@@ -132,7 +133,8 @@ export async function readRecipe(named: string): Promise<Recipe | undefined> {
   const dir = isRedirected(path, place) ? path : place
   const file = join(dir, RECIPE)
   const text = await readRegularFile(file).catch(throwIfUnsafe)
-  if (text !== undefined) return await completeRecipe(dir, parse(text, file))
+  if (text !== undefined)
+    return await completeRecipe(dir, parseJsonObject(text.replace(/^\uFEFF/, ''), file, 'NS_E_IMAGE'))
   return (await stat(join(dir, REQUIREMENTS)).catch(() => undefined))?.isFile() === true
     ? await completeRecipe(dir, { python: REQUIREMENTS })
     : undefined
@@ -146,7 +148,7 @@ export async function completeRecipe(dir: string, given: unknown): Promise<Recip
     throw new NightshiftError(
       'NS_E_IMAGE',
       `${join(dir, RECIPE)}${first?.path ?? ''}: ${first?.message ?? 'is wrong'}`,
-      { remedy: 'correct it; docs/apps.md describes the format' }
+      { remedy: 'correct it; docs/bring-your-own.md describes the format' }
     )
   }
   const names = [recipe.python, recipe.script?.run, recipe.script?.python].filter(name => name !== undefined)
@@ -154,7 +156,10 @@ export async function completeRecipe(dir: string, given: unknown): Promise<Recip
   for (const name of names)
     texts[name] = await readRegularFile(join(dir, name)).catch((cause: unknown) => {
       throwIfUnsafe(cause)
-      throw new NightshiftError('NS_E_IMAGE', `the recipe names ${name}, which cannot be read in ${dir}`, { cause })
+      throw new NightshiftError('NS_E_IMAGE', `the recipe names ${name}, which cannot be read in ${dir}`, {
+        remedy: 'create that file, or correct its name',
+        cause
+      })
     })
   return { ...recipe, dir: resolve(dir), texts }
 }
@@ -201,14 +206,6 @@ async function readRegularFile(file: string): Promise<string> {
 
 function throwIfUnsafe(error: unknown): undefined {
   if (error instanceof NightshiftError && error.code === 'NS_E_PATH_UNSAFE') throw error
-}
-
-function parse(text: string, file: string): unknown {
-  try {
-    return JSON.parse(text)
-  } catch (cause) {
-    throw new NightshiftError('NS_E_IMAGE', `${file} is not JSON`, { cause })
-  }
 }
 
 /** Advice for a program that fails in the recipe's image, if the way it was built may be the cause. */

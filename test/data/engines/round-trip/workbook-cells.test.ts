@@ -73,3 +73,24 @@ it.each(['<row><c t="s"><v>9</v></c></row>', '<row r="9999999"><c><v>1</v></c></
     await expect(csvOf(await workbook(rows))).rejects.toMatchObject({ code: 'NS_E_INPUT_UNREADABLE' })
   }
 )
+
+it('reads the first visible sheet, and a hidden one only by name', async () => {
+  async function withSheets(states: readonly string[]): Promise<Buffer> {
+    const sheets = states.map((state, i) => `<sheet name="s${i}" state="${state}" r:id="${i}"/>`).join('')
+    const links = states.map((_, i) => `<Relationship Id="${i}" Type="urn:x/worksheet" Target="${i}.xml"/>`).join('')
+    const parts = [
+      ['xl/workbook.xml', `<workbook><sheets>${sheets}</sheets></workbook>`],
+      ['xl/_rels/workbook.xml.rels', `<R>${links}</R>`],
+      ...states.map((_, i) => [
+        `xl/${i}.xml`,
+        `<worksheet><sheetData><row><c><v>${i}</v></c></row></sheetData></worksheet>`
+      ])
+    ]
+    const entries = parts.map(([path = '', xml = '']) => ({ path, open: () => Readable.from([Buffer.from(xml)]) }))
+    return await bytesOf(zipArchive(entries, { compress: true, signal: new AbortController().signal }))
+  }
+  expect(await csvOf(await withSheets(['hidden', 'veryHidden', 'visible']))).toBe('2\n')
+  const hidden = await withSheets(['hidden'])
+  await expect(csvOf(hidden)).rejects.toMatchObject({ code: 'NS_E_INPUT_UNREADABLE' })
+  expect(await texts('rows', sourceOf({ 'a.xlsx': hidden }, 4096), { header: false, sheet: 's0' })).toEqual(['0\n'])
+})

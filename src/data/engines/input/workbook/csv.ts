@@ -59,10 +59,12 @@ async function selectSheet(
   }
   let first: Sheet | undefined
   const seen = new Set<string | undefined>()
-  for (const each of sheets) {
+  for (const each of sheets.toSorted((a, b) => Number(a.isHidden) - Number(b.isHidden))) {
     const isNew = !seen.has(each.part)
     seen.add(each.part)
     if (!isNew || !(await hasValues(cellsOfSheet(workbook, each)))) continue
+    if (first === undefined && each.isHidden)
+      throw badInput(`${file} has values only in hidden sheets`, `to read one, set "sheet" to ${each.name}`)
     if (first !== undefined) {
       warn?.(`${file} has the sheets ${names.join(', ')}; only ${first.name} was read ("sheet" selects another)`)
       break

@@ -5,6 +5,7 @@ import { type DateSystem, isoText, kindOfFormat, type NumberKind, numberText } f
 
 export interface Sheet {
   readonly name: string
+  readonly isHidden: boolean
   /** undefined for a sheet without cells, such as a chart */
   readonly part: string | undefined
 }
@@ -51,7 +52,8 @@ export async function openWorkbook(archive: Archive): Promise<Workbook> {
       const [title = '', id = ''] = [attribute('name'), attribute('id')]
       const found = byId.get(id)
       if (found === undefined && id !== '') throw new Error(`it lacks the sheet ${title}`)
-      sheets.push({ name: unescaped(title), part: found?.type === 'worksheet' ? found.part : undefined })
+      const isHidden = /hidden/i.test(attribute('state') ?? '')
+      sheets.push({ name: unescaped(title), isHidden, part: found?.type === 'worksheet' ? found.part : undefined })
     }
   })
   if (sheets.length === 0) throw new Error('it has no sheets')

@@ -9,7 +9,7 @@ import { cut, noRows } from './cut.ts'
 import { isoTimestamp, plainFraction, sortedRows } from './ordering.ts'
 import { FILE, readFooter } from './parquet/footer.ts'
 import { directoryTypes, openParquet } from './parquet/open.ts'
-import { type Field, type TableSession, tableFiles, tableFormatOf, withTable } from './session.ts'
+import { type Field, type TableSession, tableFiles, inputFormatOf, withTable } from './session.ts'
 import { type Duckdb, DUCKDB_MEMORY_MB, withDatabase } from './database.ts'
 import { sqlMatches } from './sql.ts'
 
@@ -20,7 +20,7 @@ async function withColumn(work: (session: TableSession, field: Field) => Promise
   const run = async (session: TableSession): Promise<void> =>
     await work(session, await session.field(params['column'] as string))
   const files = sourceFiles()
-  const isParquet = files.some(({ path }) => tableFormatOf(path) === 'parquet')
+  const isParquet = files.some(({ path }) => inputFormatOf(path) === 'parquet')
   if (!(await withTable(files, params, { memoryMB: DUCKDB_MEMORY_MB[isParquet ? 'group' : 'scan'] }, run)))
     throw noRows()
 }
@@ -147,7 +147,7 @@ async function cutRows(db: Duckdb): Promise<void> {
   const files = tableFiles(sourceFiles())
   const types = await directoryTypes(db, files)
   for (const file of files) {
-    if (tableFormatOf(file.path) !== 'parquet')
+    if (inputFormatOf(file.path) !== 'parquet')
       throw new ReportedFailure(
         `${file.name} is not Parquet, but other files are`,
         'cut them in two jobs, or convert them first'

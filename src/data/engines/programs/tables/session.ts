@@ -1,11 +1,12 @@
 import { statSync } from 'node:fs'
 import { findColumn } from '../../input/fields.ts'
-import { dataFiles, extensionOf, formatOf } from '../../input/file-names.ts'
+import { dataFiles, extensionOf, formatOf, PARQUET_START } from '../../input/file-names.ts'
 import { inputOptions } from '../../input/parameters.ts'
 import { ColumnProfile } from '../../values/column.ts'
 import { jsonAt, jsonFields } from '../../values/json.ts'
 import { TimeZone } from '../../values/zones.ts'
 import { type ProgramFile, ReportedFailure, warn } from '../program.ts'
+import { withRandomAccess } from '../read-at.ts'
 import { openCsv, openJsonCells, openJsonLines, type OpenOptions } from './open-text.ts'
 import { openParquet } from './parquet/open.ts'
 import { zonedValue } from './parquet/write.ts'
@@ -183,17 +184,23 @@ export function tableFormatOf(path: string): 'csv' | 'jsonl' | 'parquet' | undef
   return format === 'lines' ? undefined : format
 }
 
+/** The format of an existing file. Parquet is known by its content. */
+export function inputFormatOf(path: string): ReturnType<typeof tableFormatOf> {
+  const start = withRandomAccess(path, read => read(0, PARQUET_START.length))
+  return start.equals(PARQUET_START) ? 'parquet' : tableFormatOf(path)
+}
+
 async function openTable(db: Duckdb, files: readonly ProgramFile[], options: OpenOptions): Promise<Table | undefined> {
   const [first] = files
   if (first === undefined) return undefined
-  const format = tableFormatOf(first.path)
+  const format = inputFormatOf(first.path)
   for (const { name, path } of files) {
-    if (tableFormatOf(path) === undefined)
+    if (inputFormatOf(path) === undefined)
       throw new ReportedFailure(
         `${name} does not have the extension of a table`,
         'name it .csv, .tsv, .jsonl (each also with .gz or .zst), .xlsx or .parquet, or leave it out of the input'
       )
-    if (tableFormatOf(path) !== format)
+    if (inputFormatOf(path) !== format)
       throw new ReportedFailure(
         `${first.name} and ${name} are tables of different kinds`,
         'convert them to one kind first'
