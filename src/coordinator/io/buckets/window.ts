@@ -83,10 +83,14 @@ export class JobWindow {
     return (await this.#spareBytes()) - size >= Math.max(LOW_DISK.bytes, LOW_DISK.objects * size)
   }
 
-  /** Gives up after a minute. */
+  /** Gives up after a minute, or once the window has nothing more to give. */
   async awaitSpace(bytes: number, signal: AbortSignal): Promise<void> {
     const end = this.#io.clock.now() + SPACE_WAIT_MS
-    while (!signal.aborted && this.#io.clock.now() < end && (await this.#spareBytes()) < bytes) await this.nextChange()
+    while (!signal.aborted && this.#io.clock.now() < end && (await this.#spareBytes()) < bytes) {
+      await this.evictInputs({ keepsNext: false })
+      if (this.#loadingBytes === 0 && this.#results.isEmpty) return
+      await this.nextChange()
+    }
   }
 
   /** Counts the space for a download as taken while it runs. */
@@ -171,7 +175,7 @@ export class JobWindow {
   }
 
   /** Evicts the inputs of finished chunks and, if space is short, all that no lease needs now. */
-  async evictInputs(): Promise<void> {
+  async evictInputs({ keepsNext } = { keepsNext: true }): Promise<void> {
     if (this.#inputs.size === 0 && this.#results.isEmpty) return
     const spare = await this.#io.reserve.spareBytes()
     this.#isDiskLow = spare < Math.max(LOW_DISK.bytes, LOW_DISK.objects * this.#largest)
@@ -180,7 +184,8 @@ export class JobWindow {
     const evicted: Input[] = []
     for (const [index, input] of [...this.#inputs].reverse()) {
       const chunk = chunks[index]
-      const isAhead = index === freshFrom || (index > freshFrom && (!this.#isDiskLow || input.size < MIB))
+      const isAhead =
+        (keepsNext && index === freshFrom) || (index > freshFrom && (!this.#isDiskLow || input.size < MIB))
       const isPinned = this.#results.isPinned(index, input.sha256)
       const isWanted = isAhead || isPinned || (chunk !== undefined && isBeingFetched(chunk))
       const mayRunAgain = chunk?.state !== 'VERIFIED' && (active.has(index) || needsAttempt.has(index))
