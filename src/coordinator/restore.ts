@@ -91,11 +91,13 @@ async function loadRecords(store: Store, state: CoordinatorState, now: number): 
   const reputations: WorkerReputation[] = []
   for await (const reputation of REPUTATIONS.values(store)) reputations.push(reputation)
   for (const reputation of reputations.sort((a, b) => lastChange(a) - lastChange(b))) {
+    // stored while the clock was ahead, these would last too long
     const { nodeFailedAt } = reputation
-    state.reputations.set(
-      reputation.peer,
-      nodeFailedAt === undefined ? reputation : { ...reputation, nodeFailedAt: Math.min(nodeFailedAt, now) }
-    )
+    state.reputations.set(reputation.peer, {
+      ...reputation,
+      strikes: reputation.strikes.map(at => Math.min(at, now)),
+      ...(nodeFailedAt === undefined ? {} : { nodeFailedAt: Math.min(nodeFailedAt, now) })
+    })
   }
   for await (const [peer] of OWN_MACHINES.entries(store)) state.ownMachines.add(peer)
   for await (const [peer, record] of EPHEMERAL_WORKERS.entries(store)) state.ephemeral.set(peer, record)

@@ -221,7 +221,7 @@ export function sendOffer(turn: WorkerTurn, peer: string): void {
       slotsTotal,
       priceLevel: advertisedLevel(state),
       validForMs: OFFER_TTL_MS,
-      freeFor: freeForMs(state, turn.now),
+      freeFor: freeForMs(state, turn.date),
       picksVariant: true,
       acceptsRandomRounding: true,
       baseCredit: state.config.creditLimit,
@@ -273,7 +273,7 @@ export function shareOf({ state, now, tally }: WorkerTurn, slots: number, coordi
 }
 
 /** Time until the owner's schedule or the worker's lifetime ends all work here; 0 when neither does. */
-export function freeForMs({ owner: { allowance }, config }: WorkerState, now: number): number {
+export function freeForMs({ owner: { allowance }, config }: WorkerState, date: number): number {
   const until = config.ephemeral?.workUntil ?? allowance.scheduleChangesAt ?? Infinity
-  return !allowance.takesWork || until === Infinity ? 0 : Math.max(1, until - now)
+  return !allowance.takesWork || until === Infinity ? 0 : Math.max(1, until - date)
 }
