@@ -205,6 +205,10 @@ export const REASONS: Readonly<Record<ReasonCode, Explanation>> = {
     'Workers hold receipts that the ledger lacks, as after a restore. Leasing and signing stop.',
     'Keep the process with the newer ledger. If there is none, run `ledger adopt-receipts`.'
   ],
+  STORAGE_UNAVAILABLE: [
+    "The server of the job's input or output has stopped answering.",
+    'Bring it back within a day. Work resumes automatically.'
+  ],
   COORDINATOR_FULL: [
     'The coordinator has under 256 MiB of free disk, so leasing stops and results wait on workers. Or an ' +
       'untrusted result that needs a checker exceeds half the free space.',

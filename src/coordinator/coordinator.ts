@@ -77,6 +77,7 @@ import { adoptResults } from './reuse/adopt.ts'
 import { assignGuests } from './verification/collusion/guest-classes.ts'
 import { pardon } from './verification/pardon.ts'
 import { withdrawDistrustedResults } from './verification/distrust.ts'
+import { onJobWaits } from './passing-faults.ts'
 
 /**
  * Handles one event deterministically: all inputs come from the turn, and all outputs go into it. Throws only to
@@ -190,6 +191,9 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       break
     case 'pool-notices':
       state.poolNotices = event.notices
+      break
+    case 'job-waits':
+      onJobWaits(turn, event.jobId, event.why)
       break
     case 'disk':
       if (state.isFull === true) state.fullUntil = turn.now
@@ -387,6 +391,8 @@ function handleTick(turn: Turn): void {
 function failIfTimedOut(turn: Turn, job: Job): boolean {
   const timeoutMs = job.record.spec.config.jobTimeout * 1000
   if (timeoutMs === 0 || (job.record.pausedAt ?? turn.now) - job.record.startedAt <= timeoutMs) return false
+  // the node may have started with a wrong date
+  if (turn.ageOf(job.record.createdAt) <= timeoutMs) return false
   failJob(turn, job, {
     code: 'NS_E_JOB_TIMEOUT',
     message: `the job took longer than its limit of ${timeoutMs / 1000} s`,

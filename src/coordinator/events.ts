@@ -88,6 +88,8 @@ export type CoordinatorEvent =
   /** programs installed on this machine, for apps that need them */
   | { readonly kind: 'tools'; readonly tools: MachineTools }
   /** whether the coordinator's disk is too full for results */
+  /** a job waits for a fault on the coordinator's side to pass; without `why`, it has passed */
+  | { readonly kind: 'job-waits'; readonly jobId: string; readonly why: Reason | undefined }
   | { readonly kind: 'disk'; readonly isFull: boolean }
   | { readonly kind: 'pool-notices'; readonly notices: ReadonlyMap<string, string> }
   /** the operator funds a user's account, units */

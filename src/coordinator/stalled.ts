@@ -44,6 +44,7 @@ import { priceRemedy } from './billing/prices.ts'
 import { resubmission } from './remedies.ts'
 import { canCheckResults, hasOwnChecker } from './verification/pipeline/checker-verdicts.ts'
 import { differenceAdvice } from './verification/pipeline/advice.ts'
+import { awaitedFault } from './passing-faults.ts'
 
 /** A running job that makes no progress for this long is stalled. */
 const GRACE_MS = 1500
@@ -113,7 +114,7 @@ export function whyStalled(turn: Turn, job: Job): Reason | undefined {
   const notChecked = whyNotChecked(state, job)
   if (notChecked !== undefined) return notChecked
   if (pendingChunks(job) === 0) return whyBatchesWait(turn, job) ?? whyChecksWait(state, job)
-  const closed = whyClosed(state)
+  const closed = whyClosed(state) ?? awaitedFault(state, job)
   if (closed !== undefined) return closed
   if (!runsHere(state, job))
     return withPoolNotice(state, job, withDifference(job, whyNoWorkerRuns(turn, job))) ?? whyChecksWait(state, job)

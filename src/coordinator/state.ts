@@ -177,6 +177,8 @@ export interface CoordinatorState {
   tools?: MachineTools
   /** the coordinator's disk is too full for results */
   isFull?: boolean
+  /** by job: the passing fault that it waits for; see io/job-waits.ts */
+  waits?: Map<string, Reason>
   /** when it was last full */
   fullUntil?: number
   /** own workers: trusted and free of charge */

@@ -49,6 +49,7 @@ import { commandJobSource } from '../commands/service/job-source.ts'
 import type { NodeService } from './node-service.ts'
 import { RESERVE_BYTES } from '../fs/disk-reserve.ts'
 import { KeepAwake } from './keep-awake.ts'
+import { JobWaits } from '../coordinator/io/job-waits.ts'
 
 const TICK_MS = 250
 const DISK_POLL_MS = 2000
@@ -230,10 +231,12 @@ function ioOf(data: CoordinatorData, storage: Storage, later: Later): Coordinato
   const credentials = new ImageCredentials(join(dataDir, 'image-credentials.json'))
   const changes = new JobListeners()
   const reserve = new DiskReserve(dataDir)
+  const waits = new JobWaits({ state, clock: systemClock, reserve, post: event => later.loop().post(event) })
   const io: Omit<CoordinatorIo, 'storage'> = {
     state,
     store,
     reserve,
+    waits,
     archive,
     blobs,
     transport: { ...transport, fetch: withColocatedFetch(transport.fetch, blobs, options.beside ?? []) },
@@ -248,7 +251,7 @@ function ioOf(data: CoordinatorData, storage: Storage, later: Later): Coordinato
     logs,
     changes,
     steps: new StepProgress(systemClock, changes),
-    openPlace: async (job, location) => await parts.places.open(job, location),
+    openPlace: async (job, location) => waits.watching(job.id, await parts.places.open(job, location)),
     committedFiles: async id => await (await later.commands.promise).history.results.asInput(id),
     secrets,
     hasAllContent: user => user === state.config.user || later.service?.people.isAdmin(user) === true,

@@ -30,6 +30,7 @@ import { lentDirectory } from '../../src/util/paths.ts'
 import { simulatedJob } from '../simulation/jobs.ts'
 import { SeededRandom } from '../simulation/random.ts'
 import { namedSigner } from '../support/signer.ts'
+import { JobWaits } from '../../src/coordinator/io/job-waits.ts'
 
 /** Coordinator I/O over real stores, with a stub transport. Records posted events. */
 export class Bench {
@@ -57,7 +58,7 @@ export class Bench {
     const credentials = new ImageCredentials(join(dir, 'image-credentials.json'))
     const clock = { now: () => this.now }
     const locks = new JobContentLocks(clock)
-    const io: Omit<CoordinatorIo, 'storage'> = {
+    const io: Omit<CoordinatorIo, 'storage' | 'waits'> = {
       state: freshState(
         { signer: namedSigner('coordinator'), bootId: '0'.repeat(32) },
         1,
@@ -109,7 +110,7 @@ export class Bench {
       flushed: () => Promise.resolve(),
       caughtUp: () => Promise.resolve()
     }
-    this.io = { ...io, storage: new JobStorages(io) }
+    this.io = { ...io, storage: new JobStorages(io), waits: new JobWaits(io) }
   }
 
   static async open(): Promise<Bench> {

@@ -35,6 +35,7 @@ it('keeps jobs and keys through a wrong date, and follows its correction', async
   const first = await run('first')
   const { key } = await cli('key create laptop --expires 30d --data c')
   const statusOfKey = async () => (await api.as(key as string).request('GET', '/v1/computing/jobs')).status
+  const waiting = await cli('job run --data c --app ./copy --input lines --job-timeout 3600 --replicas 7 --detach')
 
   for (const isRestarted of [false, true]) {
     if (isRestarted) await stop()
@@ -47,6 +48,7 @@ it('keeps jobs and keys through a wrong date, and follows its correction', async
     expect(await statusOfKey()).toBe(200)
     await cli(`job get ${first.id} --data c --out got-${isRestarted}`)
     expect(await readFile(join(nodes.dir, `got-${isRestarted}/outputs/result`), 'utf8')).toBe('a\nb\n')
+    expect(await api.job(waiting.id as string)).not.toHaveProperty('endedAt')
     const { createdAt, endedAt } = await api.job((await run(`right-${isRestarted}`)).id)
     await cli(`ledger export --data c --out journal-${isRestarted}`)
     const journal = await readFile(join(nodes.dir, `journal-${isRestarted}`), 'utf8')

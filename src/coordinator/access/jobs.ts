@@ -50,6 +50,7 @@ import { type AttemptView, attemptViews, chunkProfile, type ChunkView, ChunkWatc
 import { acceptedResults, idsOfChangedJobs, JobChangeSignal, linesOfJob, viewsOfJob } from './job-feeds.ts'
 import { type JobFiles, storedFiles } from './job-files.ts'
 import { planReuse } from '../io/reuse.ts'
+import { awaitedFault } from '../passing-faults.ts'
 
 /** How long to wait for a pending receipt. */
 const RECEIPT_TIMEOUT_MS = 60_000
@@ -421,11 +422,13 @@ export class JobAccess {
 
   #view(job: Job): JobView {
     const step = this.#io.steps.view(job.record.id)
+    const fault = jobEnded(job.record.state) ? undefined : awaitedFault(this.#io.state, job)
     const removedAt = jobExpiresAt(job.record, this.#io.state.config.keepJobsMs)
     const expires = removedAt !== undefined && !awaitedJobs(this.#io.state).has(job.record.id)
     return {
       ...(this.#io.isFull === true && job.record.state === 'RUNNING' ? { reason: COORDINATOR_DISK_FULL } : {}),
       ...viewJob(this.#io.state, job, this.#io.clock.now()),
+      ...(fault === undefined ? {} : { reason: fault }),
       ...(step === undefined ? {} : { step }),
       ...(expires ? { removedAt } : {})
     }

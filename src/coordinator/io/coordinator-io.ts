@@ -10,6 +10,7 @@ import type { ImageCredentials } from './image-credentials.ts'
 import type { JobLogs } from './job-logs.ts'
 import type { JobStorages } from './buckets/job-storages.ts'
 import type { StorageIo } from './storage-io.ts'
+import type { JobWaits } from './job-waits.ts'
 
 /** The coordinator's access to disk, network and sandboxes. Used only by `io/` and `access/`. */
 export interface CoordinatorIo extends StorageIo {
@@ -42,4 +43,5 @@ export interface CoordinatorIo extends StorageIo {
   readonly flushed: () => Promise<void>
   /** live value; the copy in the state needs a turn, which a full disk can block */
   isFull?: boolean
+  readonly waits: JobWaits
 }

@@ -37,6 +37,10 @@ function fetchKey({ jobId, chunk, value }: Extract<CoordinatorEffect, { readonly
   return `${jobId}/${chunk}/${value}`
 }
 
+function lackedSpace(step: PromiseSettledResult<unknown>): boolean {
+  return step.status === 'rejected' && asNightshiftError(step.reason).code === 'NS_E_DISK'
+}
+
 /** Executes the output of turns: sends messages and runs job steps. */
 export class EffectRunner {
   readonly #io: CoordinatorIo
@@ -144,7 +148,12 @@ export class EffectRunner {
             const storage = io.storage.of(job)
             await storage.awaitSpaceForRun(effect.attempt.chunk, signal)
             await storage.withChunk(effect.attempt.chunk, async store => {
-              const outcome = await runReference(io, job, store, effect.attempt, signal)
+              const outcome = await io.waits.withDiskSpace(
+                job.record.id,
+                signal,
+                async () => await runReference(io, job, store, effect.attempt, signal),
+                run => run.status === 'fulfilled' && !run.value.ok && run.value.reason.code === 'DISK_FULL'
+              )
               await io.blobs.sync()
               io.post({ kind: 'reference-done', attempt: effect.attempt, outcome })
             })
@@ -248,7 +257,10 @@ export class EffectRunner {
       const release = await acquireUserPermit(this.#io, name, STEP_CONCURRENCY[kind], signal)
       try {
         signal.throwIfAborted()
-        await step(job, signal)
+        const run = async (): Promise<void> => await step(job, signal)
+        if (kind === 'deliver') await run()
+        // What the other steps have stored stays with their job, and may itself be what fills the disk.
+        else await this.#io.waits.withDiskSpace(jobId, signal, run, kind === 'assemble' ? lackedSpace : undefined)
       } finally {
         release()
       }

@@ -7,7 +7,7 @@ import {
 } from '../../data/blocks/result-checker.ts'
 import { blobInputs, type EnvironmentInput } from '../../data/blocks/task-inputs.ts'
 import { resultCheckerOf } from '../../model/block.ts'
-import { asNightshiftError } from '../../model/errors.ts'
+import { asNightshiftError, type NightshiftError } from '../../model/errors.ts'
 import { fileListProblem, type FileRef, resultHash } from '../../model/files.ts'
 import type { Reason } from '../../model/reasons.ts'
 import type { ChunkStore } from '../../model/services.ts'
@@ -36,6 +36,8 @@ export async function runReference(
   const content = io.locks.openStep(job.record.id, store)
   try {
     const files: FileRef[] = []
+    // the sandbox reports every error of `collect` alike
+    const storing: { error?: NightshiftError } = {}
     const outcome = await runBlock(io, {
       id: taskId(attempt),
       ...(await chunkTask(store, job, attempt.chunk)),
@@ -43,10 +45,14 @@ export async function runReference(
       signal,
       onLog: (stream, text) => io.logs.add(attempt, 'coordinator', stream, text),
       collect: async file => {
-        const ref = await content.put(file.data, { signal })
+        const ref = await content.put(file.data, { signal }).catch((error: unknown) => {
+          storing.error = asNightshiftError(error)
+          throw error
+        })
         files.push({ path: file.path, size: ref.size, sha256: ref.sha256 })
       }
     })
+    if (storing.error?.code === 'NS_E_DISK') throw storing.error
     const problem = outcome.ok ? fileListProblem(files, appLimits(job.record.spec)) : undefined
     if (problem !== undefined) return failed('app', { code: 'OUTPUT_INVALID', text: `its result ${problem}` })
     if (outcome.ok) return { ok: true, value: resultHash({ exitCode: 0, files }), files, usage: outcome.usage }
@@ -59,7 +65,8 @@ export async function runReference(
       stderrTail: outcome.logs.stderr.slice(-2000)
     }
   } catch (error) {
-    return failed('node', { code: 'SANDBOX_UNAVAILABLE', text: asNightshiftError(error).message })
+    const { code, message } = asNightshiftError(error)
+    return failed('node', { code: code === 'NS_E_DISK' ? 'DISK_FULL' : 'SANDBOX_UNAVAILABLE', text: message })
   } finally {
     content.close()
   }

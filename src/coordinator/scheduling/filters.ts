@@ -15,6 +15,7 @@ import { lifetimeObstacle } from './lifetime.ts'
 import { leaseQuotaObstacle } from './lease-quota.ts'
 import { workerPolicy } from '../worker-policy.ts'
 import { exclusionFrom } from '../verification/restrictions.ts'
+import { awaitedFault } from '../passing-faults.ts'
 
 /** A worker that is considered for a job. */
 export interface PlacementCandidate {
@@ -48,7 +49,7 @@ export function whyClosed(state: CoordinatorState): Reason | undefined {
   return behindReason(state) ?? (state.isFull === true ? COORDINATOR_DISK_FULL : undefined)
 }
 
-export const coordinatorOpen: WorkerFilter = ({ state }) => rejectIf(whyClosed(state))
+export const coordinatorOpen: WorkerFilter = ({ state, job }) => rejectIf(whyClosed(state) ?? awaitedFault(state, job))
 
 export const notDismissed: WorkerFilter = ({ state, worker }) => (state.dismissed.has(worker.peer) ? [DISMISSAL] : PASS)
 

@@ -6,6 +6,7 @@ import { openHttp } from './http.ts'
 import type { ResolvedLocation } from './locations.ts'
 import type { Connections } from '../../network/network-guard.ts'
 import type { RemoteFile, RemoteStore } from './store-types.ts'
+import { Outage } from './outages.ts'
 
 /** Opens a remote store, loading its SDK lazily. Add new services here. */
 export async function openRemoteStore(location: ResolvedLocation, connections: Connections): Promise<RemoteStore> {
@@ -21,7 +22,7 @@ export async function openRemoteStore(location: ResolvedLocation, connections: C
   }
 }
 
-/** Consecutive failures before giving up. */
+/** Consecutive failures before giving up, unless the store's watcher waits longer. */
 const MAX_TRIES = 6
 const RETRY_BACKOFF: Backoff = { firstMs: 250, maxMs: 10_000 }
 const MAX_RETRY_AFTER_MS = 15 * 60_000
@@ -81,17 +82,18 @@ export async function withRemoteRetries<T>(work: () => Promise<T>, context: Retr
 /** Backs off, or throws if the error is permanent or retries are exhausted. */
 async function backOffOrThrow({ code, what, signal }: RetryContext, failures: number, error: unknown): Promise<void> {
   if (signal.aborted || error instanceof NightshiftError) throw error
-  if (failures >= MAX_TRIES)
+  if (failures >= MAX_TRIES && !(error instanceof Outage && (await error.waitOut(signal))))
     throw new NightshiftError(code, `${what}: ${errorMessage(error)}`, {
       remedy: 'check that its server is up and reached from here, then "nightshift job retry"',
       cause: error
     })
-  const { response, $response } = (error ?? {}) as ResponseError
+  const { response, $response } = ((error instanceof Outage ? error.cause : error) ?? {}) as ResponseError
   const askedMs = retryAfterMs((response ?? $response)?.headers)
   if (askedMs > MAX_RETRY_AFTER_MS)
     throw new NightshiftError(code, `${what}: its server asks to wait ${Math.ceil(askedMs / 60_000)} minutes`, {
       remedy: 'run "nightshift job retry" after that time',
       cause: error
     })
-  await sleep(Math.max(askedMs, backoff(RETRY_BACKOFF, failures, Math.random())), undefined, { signal })
+  const backoffMs = failures < MAX_TRIES ? backoff(RETRY_BACKOFF, failures, Math.random()) : 0
+  await sleep(Math.max(askedMs, backoffMs), undefined, { signal })
 }

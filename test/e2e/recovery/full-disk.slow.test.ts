@@ -1,11 +1,14 @@
 import { execFileSync, spawnSync } from 'node:child_process'
 import { rmSync } from 'node:fs'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { startBackgroundNode } from '../../../src/cluster/node-process.ts'
 import { freeBytes } from '../../../src/fs/disk-reserve.ts'
 import { folder } from '../../support/folder.ts'
 import { Api, ended, launch, type StartedNode, startNode } from '../../support/nodes.ts'
 import { submitNoops } from '../../support/wasm.ts'
+import { LINE_BY_LINE } from '../../upgrade/copy-app.ts'
+import { cliOf, ROOT } from '../../upgrade/releases.ts'
 
 async function smallDisk(sizeMiB: number): Promise<string> {
   const dir = await folder({})
@@ -78,5 +81,32 @@ it.runIf(process.platform === 'linux').each(['json', 'text'])(
     onTestFinished(async () => await worker.stop('SIGKILL'))
     const api = await Api.of(coordinator.dataDir)
     expect((await api.waitFor(await submitNoops(api, 3), ended, 180_000)).state).toBe('COMPLETED')
+  }
+)
+
+it.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
+  "counts no run of the coordinator against its chunk while the coordinator's disk is low",
+  async () => {
+    const dir = await smallDisk(600)
+    const app = { name: 'large', version: '1.0', entrypoint: 'main.sh', platform: 'host', determinism: 'bitwise' }
+    const cwd = await folder({
+      'large/manifest.json': app,
+      'large/app/main.sh': 'sleep 1; head -c 9000000 /dev/zero | tr "\\0" "$CHUNK_NUMBER" >"$TASK_RESULTS_DIR/out"',
+      lines: '1\n2\n3\n'
+    })
+    const coordinator = await startNode('coordinator', `${dir}/coordinator`)
+    onTestFinished(async () => await coordinator.stop('SIGKILL'))
+    const api = await Api.of(coordinator.dataDir)
+    const options = `${LINE_BY_LINE} --input lines --trust local --retries 0 --data ${coordinator.dataDir}`
+    const { id } = (await cliOf(ROOT, cwd)(`job run --app ./large ${options} --detach`)) as { id: string }
+    await api.waitFor(id, job => job.executions > 0, 60_000)
+    execFileSync('fallocate', ['-l', String((await freeBytes(dir)) - 100 * 1024 ** 2), `${dir}/most`])
+    await api.waitFor(id, job => job.reason?.code === 'COORDINATOR_FULL', 60_000)
+    // long enough for several tries
+    await sleep(8000)
+    rmSync(`${dir}/most`)
+    expect(await api.waitFor(id, ended, 120_000)).toMatchObject({ state: 'COMPLETED' })
+    const { tasks } = await api.call('GET', `/v1/computing/jobs/${id}/tasks`)
+    expect((tasks as { reason?: object }[]).flatMap(task => task.reason ?? [])).toEqual([])
   }
 )

@@ -42,6 +42,7 @@ import { attemptPolicy } from '../attempt-policy.ts'
 import { hitFormerLimit } from '../../scheduling/task.ts'
 import { noteEarlyFailure } from './early-failure.ts'
 import { noteAppFailure } from './exclusions.ts'
+import { awaitedFault } from '../../passing-faults.ts'
 
 interface Failure {
   readonly failureClass: string
@@ -67,6 +68,8 @@ export function onFailed(turn: Turn, found: AttemptContext, failure: Failure): v
   const { job, chunk, attempt } = found
   if (failure.usage !== undefined) attempt.usage = failure.usage
   if (hitFormerLimit(job, attempt, failure.reason)) return endAttempt(turn, found, 'RECALLED', failure.reason)
+  const fault = failure.failureClass === 'transport' ? awaitedFault(turn.state, job) : undefined
+  if (fault !== undefined) return endAttempt(turn, found, 'RECALLED', fault)
   blame(turn, found, failure)
   if (failure.failureClass === 'transport') retryLater(turn, found, 'FAILED', failure.reason)
   else endAttempt(turn, found, 'FAILED', failure.reason)
