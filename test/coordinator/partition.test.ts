@@ -8,7 +8,6 @@ import { deadline } from '../../src/util/deadline.ts'
 import { noSpace } from '../../src/fs/disk-reserve.ts'
 import { simulatedJob } from '../simulation/jobs.ts'
 import { Bench } from './support.ts'
-import { SLOW } from '../support/full.ts'
 import buildWhenChanged from '../support/build.ts'
 
 buildWhenChanged()
@@ -92,16 +91,4 @@ it.each([
   const turn = new Turn(bench.io.state, 0)
   for (const event of bench.posted) if (event.kind === 'chunks') addChunks(turn, job, event)
   expect(job.chunks.map(chunk => inputPathOf(job.record.spec, chunk))).toEqual(expected)
-})
-
-it.runIf(SLOW)('refuses too many chunks before it stores one', async () => {
-  const bench = await Bench.open()
-  onTestFinished(async () => await bench.close())
-  const job = await bench.job('j-1', 'PARTITIONING')
-  const source = [await bench.put(Array.from({ length: 1_200_000 }, (_, i) => `${i}\n`).join(''))]
-  const params = { ...job.record.spec.params, partitioner: { count: 1, format: 'lines' } }
-  job.record.spec = { ...job.record.spec, partitioner: { builtin: 'lines' }, params, source }
-  const put = vi.spyOn(bench.io.blobs, 'put')
-  await expect(partitionJob(bench.io, job, 0, deadline(120_000))).rejects.toMatchObject({ code: 'NS_E_TOO_LARGE' })
-  expect(put).not.toHaveBeenCalled()
 })

@@ -66,6 +66,7 @@ export function watchOutages(store: RemoteStore, watcher: OutageWatcher): Remote
     remove: watched(objects.remove),
     removeDirectory: watched(objects.removeDirectory),
     probeWriters: watched(objects.probeWriters),
+    checkWrite: watched(objects.checkWrite),
     file: object => watchedFile(objects.file(object)),
     ...(objects.signer && { signer: { ...objects.signer, inspect: watched(objects.signer.inspect) } })
   })
@@ -73,7 +74,6 @@ export function watchOutages(store: RemoteStore, watcher: OutageWatcher): Remote
     ...store,
     list: async (...args) => (await watched(store.list)(...args)).map(watchedFile),
     write: watched(store.write),
-    checkWrite: watched(store.checkWrite),
     ...(store.objects && { objects: watchedObjects(store.objects) })
   }
 }
