@@ -168,6 +168,7 @@ function viewOf(offer: Offer, now: number): OfferView {
     isolation: inOneLine(offer.isolation) as Isolation,
     runtimes: offer.runtimes.map(inOneLine),
     egress: offer.egress,
+    ...(offer.followsRules === true ? { followsRules: true } : {}),
     ...(offer.picksVariant === true ? { picksVariant: true } : {}),
     ...(offer.acceptsRandomRounding === true ? { acceptsRandomRounding: true } : {}),
     ...(offer.baseCredit === undefined ? {} : { baseCredit: Number(offer.baseCredit) }),

@@ -72,6 +72,8 @@ export const ManifestSchema = Type.Object(
         secrets: Type.Optional(Type.Array(Type.String({ maxLength: 64 }), { maxItems: 64 })),
         network: Type.Optional(NetworkSchema),
         allow_wasm: Type.Optional(Type.Boolean()),
+        /** run the app as that release did; see run-rules.ts */
+        rules: Type.Optional(Type.Literal('0.5')),
         /** one process may handle many chunks */
         warm: Type.Optional(Type.Boolean()),
         /** the app keeps its progress in `CHECKPOINT_DIR`, and resumes from there */

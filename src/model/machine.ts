@@ -102,6 +102,8 @@ export interface OfferView {
   readonly pinsCpus?: boolean
   /** it chooses its own variant of a multi-architecture image */
   readonly picksVariant?: boolean
+  /** it runs an app under the rules that its manifest names */
+  readonly followsRules?: boolean
   /** false for workers up to 0.6, of which each batch of results needs an audit */
   readonly acceptsRandomRounding?: boolean
   /** the unpaid work that it allows a new coordinator, in units */

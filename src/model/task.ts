@@ -120,6 +120,8 @@ export type UsageProbe = () => Promise<{ cpuMs: number; peakBytes: number; oomKi
 
 /** Requirements of a task on the host platform. */
 export interface HostTask extends ToolNeeds {
+  /** see run-rules.ts; default: the current rules */
+  readonly rules?: '0.5'
   readonly network: Network
   readonly gpus?: GpuRequest
   /** default: the share of one slot */
@@ -127,6 +129,8 @@ export interface HostTask extends ToolNeeds {
 }
 
 export interface ContainerTask {
+  /** see run-rules.ts; default: the current rules */
+  readonly rules?: '0.5'
   readonly image: Image
   readonly network: Network
   /** the owner's app, with unrestricted network access; set only by the worker */
@@ -328,7 +332,8 @@ export const TaskSpecSchema = Type.Object(
           network: NetworkSchema,
           runtime: Type.Optional(Type.String({ minLength: 1, maxLength: 64 })),
           gpus: WantedGpus,
-          cores: Type.Optional(Type.Number({ exclusiveMinimum: 0, maximum: 4096 }))
+          cores: Type.Optional(Type.Number({ exclusiveMinimum: 0, maximum: 4096 })),
+          rules: Type.Optional(Type.Literal('0.5'))
         },
         closed
       )
@@ -340,7 +345,8 @@ export const TaskSpecSchema = Type.Object(
           programs: Type.Array(Type.String({ maxLength: 64 }), { maxItems: LIMITS.tools }),
           pythonModules: Type.Array(Type.String({ maxLength: 64 }), { maxItems: LIMITS.tools }),
           network: NetworkSchema,
-          cores: Type.Optional(Type.Number({ exclusiveMinimum: 0, maximum: 4096 }))
+          cores: Type.Optional(Type.Number({ exclusiveMinimum: 0, maximum: 4096 })),
+          rules: Type.Optional(Type.Literal('0.5'))
         },
         closed
       )

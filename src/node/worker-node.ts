@@ -147,7 +147,13 @@ function transportOptions(
       onPeerUp: (peer, hello, host, shared) => {
         if (hello.name !== undefined) state.advertisedNames.set(peer, coordinatorName(hello.name))
         const network = host ?? shared
-        post({ kind: 'peer-up', peer, role: hello.role, ...(network === undefined ? {} : { network }) })
+        post({
+          kind: 'peer-up',
+          peer,
+          role: hello.role,
+          agent: hello.agent,
+          ...(network === undefined ? {} : { network })
+        })
       },
       onPeerDown: peer => post({ kind: 'peer-down', peer }),
       onFrame: async frame => {

@@ -4,6 +4,7 @@ import { pathProblem } from '../model/paths.ts'
 import type { Task, TaskIo } from '../model/task.ts'
 import type { TaskDirs } from './task-dirs.ts'
 import { APP_DIR } from './task-layout.ts'
+import { hasEarlierRules } from '../model/run-rules.ts'
 
 type Command = readonly string[]
 
@@ -24,7 +25,9 @@ const MAX_SHEBANG_BYTES = 256
  * Commands that run a task's entry script, best first. The image's own entrypoint is not used.
  * @param dirs of the task
  */
-export async function entryCommandsOf({ entrypoint }: Task, { mounts }: TaskDirs): Promise<readonly Command[]> {
+export async function entryCommandsOf(task: Task, { mounts }: TaskDirs): Promise<readonly Command[]> {
+  const { entrypoint } = task
+  if (hasEarlierRules(task)) return entryCommands(entrypoint)
   const app = mounts.find(({ target }) => target === APP_DIR)
   const isRead = app !== undefined && isShellScript(entrypoint) && pathProblem(entrypoint) === undefined
   return entryCommands(entrypoint, isRead ? await headOf(join(app.host, entrypoint)).catch(() => '') : '')

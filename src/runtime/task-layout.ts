@@ -1,4 +1,5 @@
 import type { InputFile, Task, Variables } from '../model/task.ts'
+import { hasEarlierRules } from '../model/run-rules.ts'
 
 /** The bundle's path in the sandbox, and the working directory. */
 export const APP_DIR = '/app'
@@ -43,7 +44,8 @@ export function taskLayout(task: Task, imageEnv?: Variables): TaskLayout {
   const threads = task.container === undefined ? ONE_THREAD : threadCounts(task.container.cores)
   // on Node 20, each property added after a leading spread creates a hidden class that is never reused
   const env: Record<string, string> = { HOME: '/tmp', ...REPRODUCIBLE_ENV, ...threads }
-  if (imageEnv !== undefined) for (const name of Object.keys(env)) if (isSetBy(imageEnv, name)) delete env[name]
+  if (imageEnv !== undefined && !hasEarlierRules(task))
+    for (const name of Object.keys(env)) if (isSetBy(imageEnv, name)) delete env[name]
   Object.assign(env, task.env)
   env[task.input.directory] = inputDir
   env[task.output] = outputDir

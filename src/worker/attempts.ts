@@ -51,6 +51,8 @@ export interface LeasedTask {
   readonly cpus?: number
   /** the app gets no chunk number or count */
   readonly hidesPosition?: true
+  /** its coordinator knows only those; see model/run-rules.ts */
+  readonly hasEarlierRules?: true
   /** of its job; set only by the owner's coordinators */
   readonly priority?: number
   /** the coordinator understands pauses, so a long one need not evict the task */
@@ -117,6 +119,7 @@ export interface FinishedAttempt extends Omit<
   | 'warm'
   | 'cpus'
   | 'hidesPosition'
+  | 'hasEarlierRules'
   | 'cacheUser'
   | 'priority'
   | 'mayPause'

@@ -223,6 +223,7 @@ export function sendOffer(turn: WorkerTurn, peer: string): void {
       validForMs: OFFER_TTL_MS,
       freeFor: freeForMs(state, turn.date),
       picksVariant: true,
+      followsRules: true,
       acceptsRandomRounding: true,
       baseCredit: state.config.creditLimit,
       ...(state.offered.pinsCpus === true ? { pinsCpus: true } : {}),

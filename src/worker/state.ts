@@ -141,6 +141,8 @@ export interface CoordinatorView {
   heartbeatIntervalMs?: number | undefined
   nextOfferMs: number
   nextSettleRequestMs: number
+  /** it is of release 0.5 or earlier; see model/run-rules.ts */
+  readonly hasEarlierRules?: boolean
   /** the handshake succeeded; until then only receipts are accepted */
   admitted: boolean
   /** why this worker rejected it */
@@ -254,7 +256,13 @@ export function initialWorkerState(signer: Signer, config: WorkerConfig, offered
 export type WorkerEvent =
   | { readonly kind: 'tick' }
   /** `network`: an untrusted peer's host network, if known */
-  | { readonly kind: 'peer-up'; readonly peer: string; readonly role: string; readonly network?: string }
+  | {
+      readonly kind: 'peer-up'
+      readonly peer: string
+      readonly role: string
+      readonly network?: string
+      readonly agent?: string
+    }
   | { readonly kind: 'peer-down'; readonly peer: string }
   | { readonly kind: 'message'; readonly peer: string; readonly message: Message }
   /** `content`: hashes of everything the task fetched or made */

@@ -42,6 +42,7 @@ import { watchPauses } from '../runtime/pause-watch.ts'
 import { checkpointingOf, type CheckpointServices } from './checkpoint-keeper.ts'
 import { ContentWaitTimer } from './content-wait-timer.ts'
 import { isLongList } from './file-lists.ts'
+import { EARLIER_RULES } from '../model/run-rules.ts'
 
 interface TaskServices {
   readonly blobs: DurableBlobStore
@@ -459,8 +460,10 @@ function platformSettings(
   hasOwnerAccess: boolean
 ): { container?: ContainerTask; host?: HostTask } {
   const gpus = task.announced.gpus.length > 0 ? task.announced.gpus : task.announced.gpuCount
-  if (platform === 'host' && host !== undefined) return { host: gpus === 0 ? host : { ...host, gpus } }
+  const rules = task.hasEarlierRules === true && ({ rules: EARLIER_RULES } as const)
+  if (platform === 'host' && host !== undefined) return { host: { ...host, ...rules, ...(gpus === 0 ? {} : { gpus }) } }
   if (platform !== 'docker') return {}
   if (container === undefined) throw new NightshiftError('NS_E_PROTOCOL', 'the task specification names no image')
-  return { container: hasOwnerAccess && container.network === 'egress' ? { ...container, isOwn: true } : container }
+  const isOwn = hasOwnerAccess && container.network === 'egress'
+  return { container: { ...container, ...rules, ...(isOwn && { isOwn }) } }
 }

@@ -16,6 +16,7 @@ import { leaseQuotaObstacle } from './lease-quota.ts'
 import { workerPolicy } from '../worker-policy.ts'
 import { exclusionFrom } from '../verification/restrictions.ts'
 import { awaitedFault } from '../passing-faults.ts'
+import { hasShell } from '../../model/block.ts'
 
 /** A worker that is considered for a job. */
 export interface PlacementCandidate {
@@ -114,6 +115,9 @@ export const trustedEnough: WorkerFilter = ({ state, job, worker, now }) =>
 export const meetsRequirements: WorkerFilter = ({ state, job, worker, now }) => {
   if (worker.offer === undefined) return PASS
   const why = [...mismatches(job.needs, worker.offer), ...freeTimeObstacle(state, job, worker, now)]
+  const { platform, platform_config: settings } = job.record.spec.app.manifest
+  if (settings.rules !== undefined && hasShell(platform) && worker.offer.followsRules !== true)
+    why.push(reason('PLATFORM_NOT_OFFERED', 'the app sets platform_config.rules, which needs a newer Nightshift here'))
   if (comparesByClass(job) && worker.offer.numericClass === '') {
     why.push(
       reason(

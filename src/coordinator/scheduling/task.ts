@@ -30,7 +30,7 @@ export function platformSettingsOf(
   if (manifest.platform !== 'docker') return {}
   const image = images?.[hash]
   if (image === undefined) throw new NightshiftError('NS_E_INTERNAL', `no image was resolved for ${manifest.name}`)
-  const { network, runtime } = manifest.platform_config
+  const { network, runtime, rules } = manifest.platform_config
   // workers of earlier releases reject unknown fields
   const { unpackedBytes: _, ...pinned } = image
   return {
@@ -39,6 +39,7 @@ export function platformSettingsOf(
       network: network ?? 'none',
       ...(runtime === undefined || runtime === '' ? {} : { runtime }),
       gpus: gpu ?? [],
+      ...(rules === undefined ? {} : { rules }),
       ...(cores === undefined || cores === 0 ? {} : { cores })
     }
   }
@@ -49,6 +50,7 @@ function hostTaskOf({ platform_config: config, device_requirements: { min_cpu: c
     programs: config.programs ?? [],
     pythonModules: config.python_modules ?? [],
     network: config.network ?? 'none',
+    ...(config.rules === undefined ? {} : { rules: config.rules }),
     ...(cores === undefined || cores === 0 ? {} : { cores })
   }
 }

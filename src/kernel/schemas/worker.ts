@@ -70,6 +70,7 @@ export const WORKER_SCHEMAS = {
     warm: flag,
     cpus: optional(number),
     hidesPosition: flag,
+    hasEarlierRules: flag,
     priority: optional(number),
     mayPause: flag,
     checkpoints: object({ intervalMs: number, maxBytes: number, isMovable: boolean }),

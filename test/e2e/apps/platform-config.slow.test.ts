@@ -100,6 +100,13 @@ out = "resumed"`,
       (call $out (i32.const 3) (i32.const 7))`,
     expected: /^resumed$/
   },
+  {
+    settings: ['rules'],
+    runtimes: NATIVE,
+    config: () => ({ rules: '0.5' }),
+    python: 'out = os.environ["LC_ALL"]',
+    expected: /^C\.UTF-8$/
+  },
   { settings: ['runtime'], runtimes: ['podman'], config: () => ({ runtime: 'runc' }), ...PLAIN },
   {
     settings: ['programs', 'python_modules'],
