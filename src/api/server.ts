@@ -26,6 +26,8 @@ import {
 } from './request-limits.ts'
 import { CoalescingRequest, addBodyParsers } from './request-body.ts'
 import { rejectMalformedRequest, errorBody, fromHttp, sendError } from './errors.ts'
+import { CertificateFiles, type KeyPair } from './certificate-files.ts'
+import type { SecureContextOptions, Server as TlsServer } from 'node:tls'
 
 /** Default JSON body limit. Routes that take file lists or content set their own. */
 const BODY_BYTES = LIMITS.bodyBytes
@@ -62,6 +64,8 @@ export interface RemoteAccess {
   /** address of the reverse proxy whose forwarding headers are trusted */
   readonly proxy?: string
 }
+
+const secureOptions = ({ cert, key }: KeyPair): SecureContextOptions => ({ cert, key, ecdhCurve: CURVES })
 
 type Role = 'coordinator' | 'worker' | 'metrics page' | 'public page'
 
@@ -111,7 +115,7 @@ export function createServer(role: Role, log: Logger, { tls, proxy }: RemoteAcce
     routerOptions: { maxParamLength: 512 },
     // Strip the host from absolute-form targets: the router takes 100 ms to parse a crafted one.
     rewriteUrl: ({ url = '' }) => url.replace(/^https?:\/\/[^/?#]*\/?/i, '/'),
-    ...(tls === undefined ? {} : { https: { ...tls, ...HTTP_OPTIONS, ecdhCurve: CURVES } }),
+    ...(tls === undefined ? {} : { https: { ...secureOptions(tls), ...HTTP_OPTIONS } }),
     ...(proxy === undefined ? {} : { trustProxy: proxy }),
     schemaErrorFormatter: (errors, part) =>
       new NightshiftError(
@@ -125,6 +129,8 @@ export function createServer(role: Role, log: Logger, { tls, proxy }: RemoteAcce
   server.setValidatorCompiler(validatorCompiler(role))
   // Responses already match their schemas; a schema serializer would only drop unlisted fields.
   server.setSerializerCompiler(() => data => JSON.stringify(data))
+  if (tls instanceof CertificateFiles)
+    tls.onRenewal(() => (server.server as unknown as TlsServer).setSecureContext(secureOptions(tls)))
   timeSliceTlsReads(server.server)
   const connections = new ConnectionLimit(server.server)
   server.server.on('timeout', closeIdleSocket)

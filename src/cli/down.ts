@@ -1,5 +1,6 @@
-import type { Command } from 'commander'
-import { stopBackgroundNode, waitForAll } from '../cluster/node-process.ts'
+import { resolve } from 'node:path'
+import { type Command, Option } from 'commander'
+import { stopBackgroundNode, stopNodeAt, waitForAll } from '../cluster/node-process.ts'
 import { localMachineRole } from '../cluster/machine-role.ts'
 import { leaveCluster } from '../cluster/own-machine.ts'
 import { readLending } from '../node/lending.ts'
@@ -11,11 +12,29 @@ import { type CommandOptions, printResult, say } from './output.ts'
 import { managerOf, removeService } from '../cluster/service/service-node.ts'
 
 export function define(command: Command, run: Run): void {
-  withOutput(command).option('--leave', "also detach this machine's worker from its coordinator").action(run(down))
+  withOutput(command)
+    .option('--leave', "also detach this machine's worker from its coordinator")
+    .addOption(new Option('--data <dir>', 'stop only the node with this data directory').conflicts('leave'))
+    .action(
+      run(async (given: DownCommand) => await (given.data === undefined ? down(given) : downAt(given.data, given)))
+    )
+}
+
+interface DownCommand extends CommandOptions {
+  readonly leave?: boolean
+  readonly data?: string
+}
+
+async function downAt(given: string, { output }: DownCommand): Promise<void> {
+  const dataDir = resolve(given)
+  const role = await stopNodeAt(dataDir)
+  await waitForAll((await readPools(dataDir)).map(async pool => await releaseAllocations(dataDir, pool)))
+  const text = role === undefined ? `nothing runs in ${dataDir}` : `the ${role} in ${dataDir} is stopped`
+  printResult(output, { stopped: role === undefined ? [] : [role], left: false }, text)
 }
 
 /** Stops the nodes started by `up` or `join`. Jobs, results and ledger are kept. */
-async function down(command: CommandOptions & { readonly leave?: boolean }): Promise<void> {
+async function down(command: DownCommand): Promise<void> {
   if (command.output !== 'json') say('stopping: running tasks may finish and hand over their results …')
   const stopped: string[] = []
   for (const role of ['worker', 'coordinator'] as const)

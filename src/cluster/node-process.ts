@@ -1,8 +1,8 @@
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { closeSync, openSync } from 'node:fs'
-import { mkdir, readFile, rename, stat } from 'node:fs/promises'
-import { dirname, isAbsolute, join } from 'node:path'
+import { mkdir, readFile, stat } from 'node:fs/promises'
+import { dirname, isAbsolute } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { ApiClient } from '../sdk/client/api-client.ts'
@@ -12,6 +12,7 @@ import { type ErrorCode, errorMessage, NightshiftError } from '../model/errors.t
 import { deadline } from '../util/deadline.ts'
 import { requireDatabaseSpace } from '../fs/disk-reserve.ts'
 import { builtProgram } from '../util/program-files.ts'
+import { logOf } from '../node/log-rotation.ts'
 
 /** A node that runs in a process of its own. */
 export interface NodeProcess {
@@ -170,12 +171,8 @@ export async function stopNodeProcess(
 
 type Role = 'coordinator' | 'worker'
 
-/** A larger log is rotated at the next start. */
-const MAX_LOG_BYTES = 10 * 1024 * 1024
 /** Time allowed for a stopping worker to drain. */
 const DRAIN_GRACE_MS = 30_000
-
-const logOf = (dataDir: string): string => join(dataDir, 'node.log')
 
 /** The endpoint of the node on this data directory, however it was started. Undefined if none responds. */
 export async function runningNode(role: Role, dataDir: string): Promise<Endpoint | undefined> {
@@ -198,11 +195,6 @@ export async function startBackgroundNode(
   options: Pick<StartOptions, 'after' | 'signal'> = {}
 ): Promise<StartedProcess> {
   const logFile = logOf(dataDir)
-  const size = await stat(logFile).then(
-    found => found.size,
-    () => 0
-  )
-  if (size > MAX_LOG_BYTES) await rename(logFile, `${logFile}.old`)
   try {
     return await startNodeProcess([role, '--log-format', 'text'], { ...options, dataDir, logFile, owned: false })
   } catch (error) {
@@ -242,6 +234,16 @@ export async function stopBackgroundNode(role: Role, dataDir: string): Promise<b
     })
   await stopNodeProcess({ pid, dataDir }, DRAIN_GRACE_MS)
   return true
+}
+
+/** Stops the node on this data directory, whatever its role, and returns that role. */
+export async function stopNodeAt(dataDir: string): Promise<Role | undefined> {
+  const pid = (await readEndpoint(dataDir).catch(() => undefined))?.pid
+  const isWorker = pid !== undefined && (await argvOf(pid)).includes('worker')
+  // an endpoint answers for either role, so the likelier one comes first
+  const roles: readonly Role[] = isWorker ? ['worker', 'coordinator'] : ['coordinator', 'worker']
+  for (const role of roles) if (await stopBackgroundNode(role, dataDir)) return role
+  return undefined
 }
 
 /** Finds a node by its command line, so also one that hangs or whose files are unreadable. Linux only. */

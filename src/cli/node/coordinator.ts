@@ -14,6 +14,8 @@ import { type NodeCommand, nodeOptions, reportReady, withNodeOptions, withOwnClu
 import { type RemoteApiCommand, remoteApiOf, withRemoteApi } from './remote-api.ts'
 import { say } from '../output.ts'
 import { readSecret } from '../user-input.ts'
+import { CertificateFiles } from '../../api/certificate-files.ts'
+import { rotateLog } from '../../node/log-rotation.ts'
 
 export function define(command: Command, run: Run): void {
   withNodeOptions(
@@ -93,8 +95,11 @@ async function runCoordinator(given: CoordinatorCommand): Promise<void> {
   ])
   const onTurn = crashHook()
   const port = command.listen === undefined ? await findStablePort(dataDir) : undefined
+  const common = nodeOptions(command, 'coordinator')
+  const tls = remoteApi.webAccess?.tls
+  if (tls instanceof CertificateFiles) tls.watch(common.log)
   const node = await serve({
-    ...nodeOptions(command, 'coordinator'),
+    ...common,
     ...(port === undefined ? {} : { listen: [`/ip4/0.0.0.0/tcp/${port.port}`] }),
     dataDir,
     ...remoteApi,
@@ -132,6 +137,7 @@ async function runCoordinator(given: CoordinatorCommand): Promise<void> {
   // They run in processes of their own, which a reboot has ended.
   if (command.exitWithParent !== true)
     void continueDetachedJobs(dataDir).then(notes => notes.forEach(note => say(note)))
+  rotateLog(dataDir)
   await serveUntilStopped({
     say,
     failed: node.failed,

@@ -1,10 +1,9 @@
-import { readFile } from 'node:fs/promises'
 import { isIP } from 'node:net'
-import { createSecureContext } from 'node:tls'
 import type { Command } from 'commander'
 import { InvalidArgumentError } from 'commander'
 import type { ServedCoordinatorOptions } from '../../api/coordinator.ts'
-import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { NightshiftError } from '../../model/errors.ts'
+import { CertificateFiles } from '../../api/certificate-files.ts'
 
 interface ApiAddress {
   readonly host: string
@@ -55,7 +54,10 @@ export async function remoteApiOf(
     throw new NightshiftError('NS_E_USAGE', '--tls-cert and --tls-key must be used together', {
       remedy: 'name both: --tls-cert FILE --tls-key FILE'
     })
-  const tls = tlsCert === undefined || tlsKey === undefined ? undefined : await readTls(tlsCert, tlsKey)
+  const tls =
+    tlsCert === undefined || tlsKey === undefined
+      ? undefined
+      : await CertificateFiles.open({ cert: tlsCert, key: tlsKey })
   const webAccess = { tls, proxy }
   if (apiListen === undefined) return { webAccess }
   if (tls === undefined && proxy === undefined && !/^(localhost|127\.[\d.]+|::1)$/.test(apiListen.host))
@@ -63,18 +65,4 @@ export async function remoteApiOf(
       remedy: 'add --tls-cert FILE --tls-key FILE; or --api-proxy IP behind a TLS-terminating proxy'
     })
   return { remoteApi: { ...apiListen, tls, proxy }, webAccess }
-}
-
-async function readTls(certFile: string, keyFile: string): Promise<{ readonly cert: string; readonly key: string }> {
-  try {
-    const tls = { cert: await readFile(certFile, 'utf8'), key: await readFile(keyFile, 'utf8') }
-    createSecureContext(tls)
-    return tls
-  } catch (error) {
-    throw new NightshiftError(
-      'NS_E_CONFIG',
-      `${certFile} and ${keyFile} do not work as a certificate and its key: ${errorMessage(error)}`,
-      { remedy: 'check that both can be read, are PEM, and belong to each other' }
-    )
-  }
 }

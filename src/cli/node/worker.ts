@@ -33,6 +33,7 @@ import {
   withOwnCluster
 } from './node-command.ts'
 import { containerNotice, WorkerNotices } from '../../node/worker-notices.ts'
+import { rotateLog } from '../../node/log-rotation.ts'
 
 export function define(command: Command, run: Run): void {
   withNodeOptions(
@@ -147,6 +148,7 @@ async function runWorker(given: WorkerCommand): Promise<void> {
     hasEndedLending = true
     process.kill(process.pid, 'SIGTERM')
   })
+  rotateLog(dataDir)
   await serveUntilStopped({
     say,
     failed: node.failed,

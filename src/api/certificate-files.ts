@@ -1,0 +1,83 @@
+import { createPrivateKey, X509Certificate } from 'node:crypto'
+import { readFile } from 'node:fs/promises'
+import { createSecureContext } from 'node:tls'
+import { errorMessage, NightshiftError } from '../model/errors.ts'
+import type { Logger } from '../util/logger.ts'
+
+const POLL_MS = 10_000
+const DAY_MS = 24 * 3_600_000
+/** Automatic renewals come a month before the end. */
+const WARNING_DAYS = 14
+
+export interface KeyPair {
+  readonly cert: string
+  readonly key: string
+}
+
+/** A certificate and its key, read again when they are renewed. */
+export class CertificateFiles implements KeyPair {
+  readonly #files: KeyPair
+  readonly #listeners = new Set<() => void>()
+  #pair: KeyPair
+
+  private constructor(files: KeyPair, pair: KeyPair) {
+    this.#files = files
+    this.#pair = pair
+  }
+
+  /** @throws NS_E_CONFIG if they are unusable */
+  static async open(files: KeyPair): Promise<CertificateFiles> {
+    return new CertificateFiles(files, await readPair(files))
+  }
+
+  get cert(): string {
+    return this.#pair.cert
+  }
+
+  get key(): string {
+    return this.#pair.key
+  }
+
+  onRenewal(listener: () => void): void {
+    this.#listeners.add(listener)
+  }
+
+  /** Follows the files for the life of the process, and warns daily of a certificate near its end. */
+  watch(log: Logger): void {
+    let warnedAt = -Infinity
+    const poll = async (): Promise<void> => {
+      // unusable while a renewal has replaced only one of the two
+      const read = await readPair(this.#files).catch(errorMessage)
+      if (typeof read !== 'string' && read.cert !== this.cert) {
+        this.#pair = read
+        for (const listener of this.#listeners) listener()
+        log.info({}, `the renewed certificate ${this.#files.cert} is in use`)
+      }
+      const endsAt = new Date(new X509Certificate(this.cert).validTo)
+      const leftMs = endsAt.getTime() - Date.now()
+      if (leftMs > WARNING_DAYS * DAY_MS || performance.now() - warnedAt < DAY_MS) return
+      warnedAt = performance.now()
+      const end = `${leftMs > 0 ? 'expires' : 'has expired'} at ${endsAt.toISOString()}`
+      log.warn({}, `the certificate ${end}; ${typeof read === 'string' ? read : `renew ${this.#files.cert}`}`)
+    }
+    const start = (): void => void poll().catch((err: unknown) => log.warn({ err }, 'the certificate was not checked'))
+    start()
+    setInterval(start, POLL_MS).unref()
+  }
+}
+
+async function readPair(files: KeyPair): Promise<KeyPair> {
+  try {
+    const pair = { cert: await readFile(files.cert, 'utf8'), key: await readFile(files.key, 'utf8') }
+    createSecureContext(pair)
+    // an empty file, or a key of another type, passes the check above
+    if (!new X509Certificate(pair.cert).checkPrivateKey(createPrivateKey(pair.key))) throw new Error('they differ')
+    return pair
+  } catch (error) {
+    throw new NightshiftError(
+      'NS_E_CONFIG',
+      `${files.cert} and ${files.key} do not work as a certificate and its key: ${errorMessage(error)}`,
+      { remedy: 'check that both can be read, are PEM, and belong to each other' }
+    )
+  }
+}
