@@ -99,17 +99,21 @@ export class SettingsSearch {
         hasChanged = false
         for (const sample of this.#samples)
           for (const other of kind === 'varied' && this.isByClass ? [] : sample[kind]) {
-            const { largest } = await this.#compare(this.compareSettings, sample.baseline, other)
+            const [settings, tried] = [this.compareSettings, this.#rules]
+            const { largest } = await this.#compare(settings, sample.baseline, other)
             for (const found of largest) {
-              const difference = await withLines(found, this.compareSettings, [sample.baseline, other])
-              hasChanged = this.#treat(sample, difference, kind === 'varied') || hasChanged
+              const difference = await withLines(found, settings, [sample.baseline, other])
+              hasChanged = this.#treat(sample, difference, tried, kind === 'varied') || hasChanged
             }
           }
       }
   }
 
-  /** @returns whether the settings may have changed */
-  #treat({ baseline, inputs }: CommandRuns, found: Difference, isVaried: boolean): boolean {
+  /**
+   * @param tried the rules under which the difference was found
+   * @returns whether the settings may have changed
+   */
+  #treat({ baseline, inputs }: CommandRuns, found: Difference, tried: CompareRules, isVaried: boolean): boolean {
     const file = commandFileName(found.file)
     const known = this.treatments.get(file)
     if (known !== undefined && known.how !== 'rule') return false
@@ -123,7 +127,7 @@ export class SettingsSearch {
     const isRounding = found.noise?.every(({ relative = 0 }) => relative <= MAX_RELATIVE_NOISE) !== false
     const wider = rule && isRounding && !isLog ? widened(this.#rules[glob] ?? {}, rule) : undefined
     const difference = { ...found, file }
-    if (wider === undefined || JSON.stringify(wider) === JSON.stringify(this.#rules[glob])) {
+    if (wider === undefined || JSON.stringify(wider) === JSON.stringify(tried[glob])) {
       const dependsOnCpu = isVaried && !isLog && !(file === STDOUT && isDispensable)
       this.treatments.set(file, { how: dependsOnCpu ? 'class' : 'unverified', difference, glob: own })
       // a rule that did not suffice is of no use

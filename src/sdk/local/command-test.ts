@@ -91,7 +91,9 @@ export async function testCommands(
       if (blind === undefined) return { files, settings: search.settings }
       return {
         files,
-        problem: `${commandFileName(blind.file)} differs, and what can be compared is the same for both commands`
+        problem:
+          `${commandFileName(blind.file)} differs, and what can be compared is the same for both commands. ` +
+          'If they do have the same answer, test with other inputs'
       }
     }
     if (further++ === MAX_FURTHER_RUNS) return { files, problem: differs(largest[0]) }

@@ -26,7 +26,7 @@ it('checks the files that agree, and replaces --test in the line', async () => {
 
 it('allows rounding in the file that another CPU changes, and in no other', async () => {
   const { options } = await tested(
-    '[ -n "$GLIBC_TUNABLES" ] && d=7 || d=3; echo {},1.0000000$d >{}.csv; echo {} 2.5 >{}.txt'
+    '[ -n "$GLIBC_TUNABLES" ] && d=7 || d=3; echo {},1.0000000$d | tee {}.csv >{}-2.csv; echo {} 2.5 >{}.txt'
   )
   expect(options).toEqual(['--determinism', 'fuzzy', '--compare', '{"*":{"tolerance":0},"*.csv":{"rounding":true}}'])
 })

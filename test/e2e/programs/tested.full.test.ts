@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { whyNoNetworks } from '../../support/netns.ts'
 import { UserMachines } from '../../support/user-machines.ts'
-import { FORGER, Lab } from './lab.ts'
+import { expectRightChecks, FORGER, Lab } from './lab.ts'
 import { TESTED_PROGRAMS, UNREPEATABLE } from './programs.ts'
 
 const hasNetworks = (await whyNoNetworks()) === undefined
@@ -47,6 +47,12 @@ describe.runIf(hasNetworks && process.arch === 'x64')("other people's programs, 
         `${program.name}: ${honest.job.referenceRuns} reference runs, ${honest.job.executions} in all; ${tested.line}`
       )
     }
+  )
+
+  it.for(TESTED_PROGRAMS.filter(({ name }) => ['gromacs', 'iqtree', 'ngspice'].includes(name)))(
+    '$name gets one complete line from a job that was not tested',
+    LONG,
+    async program => await expectRightChecks(lab, program)
   )
 
   it('delivers no value that a forger has changed within the default tolerance', LONG, async () => {

@@ -43,7 +43,8 @@ describe.runIf(hasNetworks && process.arch === 'x64')("other people's programs o
 
   it('returns a job from the coordinator to its volunteers, with the command that map prints', async () => {
     // only volunteers have the preloaded library, so the coordinator alone would need half a minute
-    const line = '[ -n "$LD_PRELOAD" ] || sleep 4; phmmer --tblout {1.}-{2}.tbl {1} proteins.fa'
+    // Each command gets a result of its own, or the rule would make different chunks equal.
+    const line = '[ -n "$LD_PRELOAD" ] || sleep 4; phmmer -Z {2}000 --tblout {1.}-{2}.tbl {1} proteins.fa'
     const map = machines.start(
       `nightshift map --image localhost/tools:1 --trust open --chunk 1 '${line}' ::: query1.fa ::: $(seq 8)`,
       { cwd: await lab.prepare(HMMER) }
