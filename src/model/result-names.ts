@@ -15,9 +15,9 @@ export function inputPathOf(
   return source[source.length === 1 ? 0 : (input.origin?.file ?? input.file ?? -1)]?.path
 }
 
-/** That of a compressed file includes the one before it, as in `.tar.gz`. */
+/** That of a compressed file includes the one before it, as in `.tar.gz`. A number, as in `frame.0001`, is none. */
 const extensionOf = (path: string): string =>
-  /(?<=[^/.])(\.[a-z]\w*(?=\.(gz|bz2|xz|zst)$))?\.[^./]+$/i.exec(path)?.[0] ?? ''
+  /(?<=[^/.])(\.[a-z]\w*(?=\.(gz|bz2|xz|zst)$))?\.(?!\d+$)[^./]+$/i.exec(path)?.[0] ?? ''
 const stemOf = (path: string): string => path.slice(0, path.length - extensionOf(path).length)
 const parentsOf = (path: string): readonly string[] =>
   [...path.matchAll(/\//g)].map(({ index }) => path.slice(0, index))

@@ -18,6 +18,7 @@ it.each([
   ['reads.fastq.gz', ['calls.vcf.gz'], ['reads.vcf.gz']],
   ['scan.2026.gz', ['result'], ['scan.2026']],
   ['v1.2/README', ['deep/out.md'], ['v1.2/README.md']],
+  ['frame.0001', ['out.png'], ['frame.0001.png']],
   ['.profile', ['out.txt'], ['.profile.txt']],
   ['oslo.wav', [], []]
 ])('names the result of %s, %j, as %j', (input, results, expected) => {
