@@ -1,6 +1,7 @@
 import { hash } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
 import fc from 'fast-check'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { fateOf, type ResultFacts, type ResultFate } from '../../src/coordinator/io/buckets/result-fate.ts'
@@ -61,10 +62,10 @@ describe('the window of a direct job', () => {
     expect(fateOf({ ...IDLE, chunk, ...facts })).toBe(fate)
   })
 
-  const ACTIONS = ['fetch', 'compute', 'accept', 'pay', 'revoke', 'tidy', 'tidy', 'wait', 'outage', 'restart'] as const
+  const ACTIONS = ['fetch', 'compute', 'accept', 'revoke', 'pay', 'tidy', 'wait', 'outage', 'restart'] as const
   const step = fc.record({
-    action: fc.constantFrom(...ACTIONS),
-    index: fc.nat(1),
+    action: fc.oneof(fc.constantFrom(...ACTIONS), fc.constantFrom('fetch', 'accept', 'revoke', 'tidy')),
+    index: fc.constantFrom(0, 0, 0, 1),
     value: fc.nat(2),
     flag: fc.boolean()
   })
@@ -86,6 +87,16 @@ describe('the window of a direct job', () => {
       let results = new WindowResults(io, job, files, staging)
       const accepted = new Map<number, Buffer>()
       const tidying = new Map<number, Promise<unknown>>()
+      let gate = Promise.withResolvers<void>()
+      bucket.gate = gate.promise
+
+      /** Uploads are slow, so that the chunks change between a decision and its deletions. */
+      async function finishTidying(): Promise<void> {
+        gate.resolve()
+        await Promise.all(tidying.values())
+        gate = Promise.withResolvers()
+        bucket.gate = gate.promise
+      }
 
       async function storedCopy(index: number, sha256: string): Promise<Uint8Array | undefined> {
         const file = results.find(sha256, index)
@@ -123,9 +134,9 @@ describe('the window of a direct job', () => {
               done.finally(() => tidying.delete(chunk))
             )
           }
-          continue
+          if (value > 0) while (tidying.size > bucket.waitingWrites) await delay(1)
         } else if (action === 'outage') bucket.writesLeft = flag ? 0 : Infinity
-        else if (action === 'wait' || action === 'restart') await Promise.all(tidying.values())
+        else if (action === 'wait' || action === 'restart') await finishTidying()
         if (action === 'restart') await (results = new WindowResults(io, job, files, staging)).recovered
         if (action !== 'wait' && action !== 'restart') continue
         for (const [index, content] of accepted) {
@@ -133,7 +144,8 @@ describe('the window of a direct job', () => {
           checked++
         }
       }
-      await Promise.all(tidying.values())
+      await finishTidying()
+      gate.resolve()
       bucket.writesLeft = Infinity
       for (const { chunk } of results.due(false)) await results.tidy(chunk, false, signal)
       for (const [index, content] of accepted) {
@@ -142,8 +154,15 @@ describe('the window of a direct job', () => {
       }
       expect(bucket.deleted).toEqual([])
     })
-    await fc.assert(property, { numRuns: 40 })
-    expect(checked).toBeGreaterThan(100)
+    // a result is accepted while the pass that has decided to delete it uploads another
+    const race = (['fetch', 'compute', 'tidy', 'accept'] as const).map((action, i) => ({
+      action,
+      index: 0 as const,
+      value: i === 1 ? 2 : 1,
+      flag: true
+    }))
+    await fc.assert(property, { numRuns: 20, examples: [[race]] })
+    expect(checked).toBeGreaterThan(20)
   })
 })
 

@@ -12,6 +12,9 @@ export class MemoryBucket {
   readonly deleted: { readonly key: string; readonly content: Buffer }[] = []
   /** further writes that succeed */
   writesLeft = Infinity
+  /** writes wait for this */
+  gate: Promise<void> | undefined
+  waitingWrites = 0
   isRetained = false
   #versions = 0
 
@@ -43,7 +46,9 @@ export class MemoryBucket {
   }
 
   async #write(key: string, content: Buffer): Promise<string> {
-    await yieldTurn()
+    this.waitingWrites++
+    await (this.gate ?? yieldTurn())
+    this.waitingWrites--
     if (this.writesLeft-- <= 0) throw new Error('denied')
     return this.put(key, content)
   }
