@@ -49,7 +49,7 @@ describe.runIf(canRun('minio'))("a job's destination", () => {
     expect(job.error).toMatchObject({ code: 'NS_E_OUTPUT_UNWRITABLE', message: expect.stringContaining('out.bin') })
     expect(await rig.objects(dir)).toMatchObject(before)
     const streamed = await rig.api.call('GET', `/v1/computing/jobs/${job.id}/chunk-results`)
-    expect(streamed).toMatchObject({ chunk: 0, inputPath: 'out.bin' })
+    expect(JSON.parse(streamed as unknown as string)).toMatchObject({ chunk: 0, inputPath: 'out.bin' })
 
     const command = commandIn(job.error?.remedy).map(word => word.replace('ADDRESS', `s3://data/${dir}-out/`))
     const { id } = JSON.parse(await rig.cli(...command, '--detach', '--output', 'json')) as JobView
