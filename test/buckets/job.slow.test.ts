@@ -24,6 +24,11 @@ describe.skipIf(SERVERS.s3 === undefined)(
     let rig: CrashRig
     let coordinator: StartedNode
     let api: Api
+    let worker: StartedNode
+    const startWorker = async (): Promise<void> => {
+      const peers = coordinator.addresses.flatMap(address => ['--peer', address])
+      worker = await rig.start('worker', 'w', [...peers, '--slots', '1'])
+    }
     const start = async (): Promise<void> => {
       coordinator = await rig.start('coordinator', 'c', ['--allow-inner-sources'])
       api = await Api.of(coordinator.dataDir)
@@ -47,7 +52,7 @@ describe.skipIf(SERVERS.s3 === undefined)(
       await connections.close()
       rig = await crashRig()
       await start()
-      await rig.start('worker', 'w', [...coordinator.addresses.flatMap(address => ['--peer', address]), '--slots', '1'])
+      await startWorker()
     })
     afterEach(async () => {
       await rig.close()
@@ -87,7 +92,7 @@ describe.skipIf(SERVERS.s3 === undefined)(
       const id = await runJob()
       await fetching
       await coordinator.stop('SIGKILL')
-      const delivering = gate.hold(/^PUT \/data\/out\//)
+      const delivering = gate.hold(/^PUT \/data\/out\/(?!\.nightshift-probe)/)
       await start()
       await delivering
       expect(await delivered()).toEqual([])
@@ -116,8 +121,13 @@ describe.skipIf(SERVERS.s3 === undefined)(
 
     it('keeps the results when its destination refuses them, and writes them at the next try', async () => {
       await storeSecret('reader', server.login.secretKey)
-      await storeSecret('writer', 'a wrong one')
+      await storeSecret('writer', server.login.secretKey)
+      // a secret that is wrong at the start would fail the job before any work
+      await worker.stop('SIGKILL')
       const id = await runJob()
+      await api.waitFor(id, job => job.chunks.total > 0, 60_000)
+      await storeSecret('writer', 'a wrong one')
+      await startWorker()
       const { error, state, cost } = await api.waitFor(id, ended, 180_000)
       expect({ state, error }).toMatchObject({ state: 'FAILED', error: { code: 'NS_E_OUTPUT_UNWRITABLE' } })
       await storeSecret('writer', server.login.secretKey)
