@@ -47,6 +47,7 @@ import {
   type RemoteAccess,
   requireLocalHostHeader
 } from './server.ts'
+import { trustedProxies } from './trusted-proxies.ts'
 import { tolerantInput, unknownFields } from './tolerant-input.ts'
 import { queueRequests } from './user-queues.ts'
 import { pageSettingsRoutes } from './routes/page.ts'
@@ -265,8 +266,9 @@ function principalOfSession({ userId, keyId }: Session, { people }: NodeService)
 
 /** Accepts plaintext requests only from the TLS-terminating proxy. */
 function requireProxy(server: FastifyInstance, proxy: string): void {
+  const isProxy = trustedProxies(proxy)
   server.addHook('onRequest', async ({ socket }) => {
-    if (socket.remoteAddress?.replace(/^::ffff:/, '') !== proxy)
+    if (!isProxy(socket.remoteAddress ?? ''))
       throw new NightshiftError('NS_E_FORBIDDEN', 'requests to this address must come through its proxy', {
         remedy: 'ask the operator of the coordinator for its public address'
       })

@@ -61,7 +61,7 @@ export interface RunningServer {
 /** Transport settings for remote clients. */
 export interface RemoteAccess {
   readonly tls?: { readonly cert: string; readonly key: string }
-  /** address of the reverse proxy whose forwarding headers are trusted */
+  /** reverse proxies whose forwarding headers are trusted: addresses and CIDR ranges, separated by commas */
   readonly proxy?: string
 }
 

@@ -5,13 +5,25 @@ import { hostNetwork, plainIp, widenIpv6Prefix } from '../../network/addresses.t
 import { HostRates } from '../../network/limits/host-rates.ts'
 import { Limiter } from '../../util/limits/limiter.ts'
 import { connectionKey } from '../connection-limit.ts'
+import type { ProxyTest } from '../trusted-proxies.ts'
 
-/** The client's IP address. A proxy appends it to X-Forwarded-For; what comes before is the client's own claim. */
-export function clientIp({ socket, headers }: IncomingMessage, proxy: string | undefined): string {
-  const direct = plainIp(socket.remoteAddress ?? '')
-  if (direct !== proxy) return direct
-  const forwarded = String(headers['x-forwarded-for']).split(',').at(-1)?.trim() ?? ''
-  return isIP(forwarded) === 0 || forwarded.includes('%') ? direct : plainIp(forwarded)
+/**
+ * The client's IP address: the last in X-Forwarded-For that is no declared proxy. Each proxy appends to that header.
+ * @returns `hasMoreHops` if entries precede it: the client's own claims, or the work of a proxy that is not declared
+ */
+export function clientOf(
+  { socket, headers }: IncomingMessage,
+  isProxy: ProxyTest
+): { readonly ip: string; readonly hasMoreHops: boolean } {
+  let ip = plainIp(socket.remoteAddress ?? '')
+  if (!isProxy(ip)) return { ip, hasMoreHops: false }
+  const hops = String(headers['x-forwarded-for']).split(',')
+  while (isProxy(ip)) {
+    const hop = hops.pop()?.trim() ?? ''
+    if (isIP(hop) === 0 || hop.includes('%')) break
+    ip = plainIp(hop)
+  }
+  return { ip, hasMoreHops: hops.length > 0 }
 }
 
 /** Holds each host's HTTP clients to the numbers and rates of its peers. An IPv6 /48 counts as a few hosts. */

@@ -11,7 +11,8 @@ import { TokenBucket } from '../../util/limits/rate.ts'
 import type { Logger } from '../../util/logger.ts'
 import { connectionKey, releaseConnection } from '../connection-limit.ts'
 import { createServer, type RemoteAccess } from '../server.ts'
-import { clientIp, type ClientLimits, hostOfIp } from './clients.ts'
+import type { ProxyTest } from '../trusted-proxies.ts'
+import { type ClientLimits, clientOf, hostOfIp } from './clients.ts'
 import type { PageFiles } from './files.ts'
 import { pageRoutes } from './routes.ts'
 
@@ -24,6 +25,7 @@ export interface PageServerInit {
   readonly limits: ClientLimits
   readonly peers: PeerListener
   readonly access: RemoteAccess
+  readonly isProxy: ProxyTest
   /** whether this server gets plain HTTP although the coordinator has a certificate */
   readonly isUnencrypted: boolean
   readonly log: Logger
@@ -31,10 +33,10 @@ export interface PageServerInit {
 
 /** An HTTP server that does not listen: it is handed its connections. */
 export async function createPageServer(init: PageServerInit): Promise<FastifyInstance> {
-  const { service, files, limits, access, isUnencrypted, log } = init
+  const { service, files, limits, access, isProxy, isUnencrypted, log } = init
   const server = createServer('public page', log, access)
   server.addHook('onRequest', async ({ raw }, reply) => {
-    if (!limits.admitRequest(reply.raw, hostOfIp(clientIp(raw, access.proxy))))
+    if (!limits.admitRequest(reply.raw, hostOfIp(clientOf(raw, isProxy).ip)))
       return await reply.status(429).header('retry-after', '5').send('Too many requests from this address.')
     const [link] = service.invitations.webOrigins()
     if (link === undefined) return await reply.status(404).header('connection', 'close').send('This page is closed.')
@@ -42,7 +44,7 @@ export async function createPageServer(init: PageServerInit): Promise<FastifyIns
     return undefined
   })
   server.addHook('onSend', async ({ raw }, _, payload) => {
-    if (Buffer.isBuffer(payload)) limits.chargeBytes(hostOfIp(clientIp(raw, access.proxy)), payload.length)
+    if (Buffer.isBuffer(payload)) limits.chargeBytes(hostOfIp(clientOf(raw, isProxy).ip), payload.length)
   })
   pageRoutes(server, service, files)
   serveWebSockets(server, init)
@@ -53,7 +55,7 @@ export async function createPageServer(init: PageServerInit): Promise<FastifyIns
 }
 
 function serveWebSockets({ server }: FastifyInstance, init: PageServerInit): void {
-  const { service, limits, peers, access, log } = init
+  const { service, limits, peers, isProxy, log } = init
   const webSockets = new WebSocketServer(WEBSOCKET_OPTIONS)
   const warnings = new TokenBucket(1 / 600, 1, performance.now())
   server.on('upgrade', (request: IncomingMessage, socket: Duplex, head: Buffer) => {
@@ -62,12 +64,17 @@ function serveWebSockets({ server }: FastifyInstance, init: PageServerInit): voi
     // Any website could otherwise connect its visitors, each of whom would count as an independent host. The Host
     // header proves nothing, because of DNS rebinding.
     if (!origins.includes(request.headers.origin ?? '')) return refuse(socket, 403)
-    const seen = clientIp(request, access.proxy)
-    const isUnknown = seen === access.proxy || (scopeOf(seen) === 'loopback' && !origins.every(isLocalOrigin))
+    const { ip: seen, hasMoreHops } = clientOf(request, isProxy)
+    const isUnknown = isProxy(seen) || (scopeOf(seen) === 'loopback' && !origins.every(isLocalOrigin))
     if (isUnknown && warnings.tryTake(performance.now()))
       log.warn(
         { remedy: `start the coordinator with --api-proxy ${seen}, and have the proxy send X-Forwarded-For` },
         'tabs connect without their own address, so they count as one host'
+      )
+    if (hasMoreHops && warnings.tryTake(performance.now()))
+      log.warn(
+        { remedy: `if ${seen} is a CDN or proxy of yours, add all of its ranges to --api-proxy` },
+        'a tab came through more proxies than are declared, so one person may count as several hosts'
       )
     const ip = isUnknown ? UNKNOWN_CLIENT : seen
     const host = hostOfIp(ip)

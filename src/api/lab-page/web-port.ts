@@ -6,6 +6,7 @@ import type { PeerListener, WebHandler, WebProtocol } from '../../network/web/we
 import type { Service } from '../../service/service.ts'
 import type { Logger } from '../../util/logger.ts'
 import type { RemoteAccess } from '../server.ts'
+import { type ProxyTest, trustedProxies } from '../trusted-proxies.ts'
 import { ClientLimits, hostOfIp } from './clients.ts'
 import type { PageFiles } from './files.ts'
 
@@ -18,6 +19,7 @@ type Route = WebProtocol | 'proxy'
  */
 export class WebPort implements WebHandler {
   readonly #access: RemoteAccess
+  readonly #isProxy: ProxyTest
   readonly #log: Logger
   readonly #limits = new ClientLimits(host => this.allowanceOf(host))
   readonly #servers = new Map<Route, Promise<FastifyInstance>>()
@@ -25,7 +27,8 @@ export class WebPort implements WebHandler {
   #files: Promise<PageFiles> | undefined
 
   constructor({ tls, proxy }: RemoteAccess, log: Logger) {
-    this.#access = { tls, proxy: proxy === undefined ? undefined : plainIp(proxy) }
+    this.#access = { tls, proxy }
+    this.#isProxy = trustedProxies(proxy)
     this.#log = log
   }
 
@@ -45,7 +48,7 @@ export class WebPort implements WebHandler {
     const service = this.#service
     if (service === undefined || (protocol === 'tls' && this.#access.tls === undefined)) return false
     const ip = plainIp(socket.remoteAddress ?? '')
-    const isProxy = ip === this.#access.proxy
+    const isProxy = this.#isProxy(ip)
     if (!isProxy && !this.#limits.admitConnection(socket, hostOfIp(ip))) return false
     const route = isProxy && protocol === 'http' ? 'proxy' : protocol
     const building = this.#servers.get(route) ?? this.#build(service, route, peers)
@@ -82,6 +85,7 @@ export class WebPort implements WebHandler {
       limits: this.#limits,
       peers,
       access: route === 'tls' ? { tls, proxy } : { proxy },
+      isProxy: this.#isProxy,
       isUnencrypted: route === 'http' && tls !== undefined,
       log: this.#log
     })

@@ -1,5 +1,5 @@
-import { isIP } from 'node:net'
 import type { Command } from 'commander'
+import { trustedProxies } from '../../api/trusted-proxies.ts'
 import { InvalidArgumentError } from 'commander'
 import type { ServedCoordinatorOptions } from '../../api/coordinator.ts'
 import { NightshiftError } from '../../model/errors.ts'
@@ -27,7 +27,7 @@ export function withRemoteApi(command: Command): Command {
     )
     .option('--tls-cert <file>', 'TLS certificate chain (PEM), for --api-listen and the public page')
     .option('--tls-key <file>', 'TLS private key (PEM)')
-    .option('--api-proxy <ip>', 'address of a reverse proxy whose forwarding headers are trusted', proxyIp)
+    .option('--api-proxy <ip>', 'addresses or ranges of trusted reverse proxies, separated by commas', proxyIp)
 }
 
 /** Takes `192.0.2.7:4800`, `[::]:4800` and `nights.example.org:4800`. */
@@ -38,7 +38,11 @@ function apiAddress(text: string): ApiAddress {
 }
 
 function proxyIp(text: string): string {
-  if (isIP(text) === 0) throw new InvalidArgumentError('It must be an IP address.')
+  try {
+    trustedProxies(text)
+  } catch {
+    throw new InvalidArgumentError('It must be IP addresses or ranges, like 127.0.0.1,198.51.100.0/24.')
+  }
   return text
 }
 
