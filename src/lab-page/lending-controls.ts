@@ -48,6 +48,9 @@ export class LendingControls {
     this.#lendButton.addEventListener('click', () => void this.#start())
     this.#stopButton.addEventListener('click', () => void this.#stop())
     byId('export').addEventListener('click', () => void this.#exportKey())
+    addEventListener('beforeunload', event => {
+      if ((this.#status?.tasks.length ?? 0) > 0) event.preventDefault()
+    })
     this.#view.showTotals(this.#savedTotals())
     // The tasks' clocks run between two reports.
     setInterval(() => this.#status?.state === 'working' && this.#view.show(this.#status, this.#lab), 1000)

@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { findCoordinator, connectWorker } from './client/connect.ts'
 import { forwardToPeer } from './client/peer-sockets.ts'
+import { NightshiftError } from '../model/errors.ts'
 import { cacheDirectory } from '../util/paths.ts'
 import { replaceFile } from '../fs/replace-file.ts'
 
@@ -19,7 +20,12 @@ export async function requestDashboardUrl({
   readonly data?: string
   readonly isWorker?: boolean
 }) {
-  const client = isWorker ? await connectWorker(data) : await findCoordinator(data)
+  // a volunteer's machine has no coordinator
+  const orWorker = async (error: unknown) => {
+    if (!(error instanceof NightshiftError) || error.code !== 'NS_E_NO_COORDINATOR') throw error
+    return await connectWorker(data).catch(() => Promise.reject(error))
+  }
+  const client = isWorker ? await connectWorker(data) : await findCoordinator(data).catch(orWorker)
   const { url, expiresAt } = await client.post<{ readonly url: string; readonly expiresAt: string }>(
     '/v1/auth/page_link'
   )

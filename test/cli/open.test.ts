@@ -1,10 +1,12 @@
 import { once } from 'node:events'
+import { mkdir } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { writeEndpoint } from '../../src/api/endpoint.ts'
 import { requestDashboardUrl } from '../../src/sdk/dashboard-link.ts'
 import { tunnelLines } from '../../src/cli/open.ts'
+import { dataDirectory } from '../../src/util/paths.ts'
 import { freePort } from '../support/data-servers.ts'
 import { folder } from '../support/folder.ts'
 import { localNetwork } from '../support/network.ts'
@@ -45,4 +47,18 @@ it('suggests a tunnel for a loopback URL in an SSH session', () => {
   ])
   expect(tunnelLines('https://jobs.example/#link=a', env)).toEqual([])
   expect(tunnelLines('http://127.0.0.1:40001/#link=a', {})).toEqual([])
+})
+
+it("opens a worker's dashboard where no coordinator runs", async () => {
+  const home = await folder()
+  vi.stubEnv('NIGHTSHIFT_DATA', home)
+  await expect(requestDashboardUrl({})).rejects.toMatchObject({ code: 'NS_E_NO_COORDINATOR' })
+  const server = createServer((_, response) => response.end('{"url": "/#link=abc"}')).listen(0, '127.0.0.1')
+  onTestFinished(() => void server.close())
+  await once(server, 'listening')
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
+  expect(dataDirectory('worker')).toContain(home)
+  await mkdir(dataDirectory('worker'), { recursive: true, mode: 0o700 })
+  await writeEndpoint(dataDirectory('worker'), { url, token: 'a' })
+  expect((await requestDashboardUrl({})).url).toBe(`${url}/#link=abc`)
 })

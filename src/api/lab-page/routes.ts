@@ -17,6 +17,9 @@ function renderMarkdown(text: string): string {
   const markdown = new MarkdownIt({ html: false, linkify: true }).disable('image')
   const tokens = markdown.parse(text, {})
   for (const token of tokens) if (token.tag === 'h1') token.tag = 'h2'
+  // a link that replaced the page would end the lending
+  for (const token of tokens.flatMap(({ children }) => children ?? []))
+    if (token.type === 'link_open') token.attrs?.push(['target', '_blank'], ['rel', 'noopener noreferrer'])
   return markdown.renderer.render(tokens, markdown.options, {})
 }
 

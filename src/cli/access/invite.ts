@@ -70,7 +70,9 @@ function explainLink({ name, id }: InvitationView): void {
   say(`Pass this link on, or publish it. On that page, anyone can lend a browser tab or a Linux machine to ${name}.`)
   say('  nightshift page about FILE      describe your work, in Markdown')
   say("  nightshift page show JOB        show a job's progress")
-  say(`It gives no access to files. "nightshift invite revoke ${id}" closes the page.`)
+  say(
+    `It gives no access to files. "nightshift invite revoke ${id}" ends this invitation; the page closes with the last.`
+  )
 }
 
 /** The coordinator that commands use. If there is none, a public one is started in the background. */
@@ -116,11 +118,24 @@ async function list({ data, output }: CommandOptions): Promise<void> {
 
 async function revoke(id: string, { data, output }: CommandOptions): Promise<void> {
   const client = await findCoordinator(data)
+  const openingPage = async (): Promise<readonly string[]> => {
+    const { invitations } = await client.get<{ readonly invitations: readonly InvitationView[] }>(PATH)
+    return invitations
+      .filter(it => it.link !== undefined && !it.revoked && (it.expiresAt ?? Infinity) > Date.now())
+      .map(it => it.id)
+  }
+  const before = await openingPage()
   await client.post(`${PATH}/${encodeURIComponent(id)}/revoke`)
+  const pageOpenBy = await openingPage()
+  const page =
+    pageOpenBy.length > 0
+      ? `  the public page stays open until these are revoked too: ${pageOpenBy.join(', ')}`
+      : '  the public page is closed: until the next "invite --web", tabs cannot reconnect or export their keys'
   printResult(
     output,
-    { revoked: id },
+    { revoked: id, ...(pageOpenBy.length < before.length && { pageOpenBy }) },
     `the invitation ${id} is revoked`,
-    '  those who accepted it stay: "nightshift node dismiss" and "nightshift user change --disable" end that'
+    '  machines and users stay: "nightshift node dismiss" and "nightshift user change --disable" end that',
+    pageOpenBy.length < before.length && page
   )
 }

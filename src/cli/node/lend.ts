@@ -79,6 +79,7 @@ async function lend(given: string | undefined, command: LendCommand): Promise<vo
     status.reason !== undefined && `  right now: ${reasonText(status.reason)}`,
     '',
     '  nightshift status                  what runs, your limits and your earnings',
+    '  nightshift open --worker           the same, in your browser',
     '  nightshift config list             your limits; "nightshift node pause 2h" pauses',
     accepted?.spending === true && '  nightshift login INVITATION        spend your earnings there',
     '  nightshift service install worker  go on after a reboot',

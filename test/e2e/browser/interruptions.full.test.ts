@@ -52,9 +52,12 @@ describe.runIf(await canBrowse('chromium'))('a lending tab', () => {
     await expect.poll(async () => await frameCount(tab), { timeout: 180_000 }).toBe(2)
     await setCores(tab, 1)
     await expect.poll(async () => await frameCount(tab)).toBe(1)
+    const asksBeforeLeaving = "!dispatchEvent(new Event('beforeunload', { cancelable: true }))"
+    expect(await tab.evaluate(asksBeforeLeaving)).toBe(true)
     await press(tab, 'Stop')
     expect(await frameCount(tab)).toBe(0)
     await waitForState(tab, 'stopped')
+    expect(await tab.evaluate(asksBeforeLeaving)).toBe(false)
     await expect.poll(async () => await lab.workers()).toMatchObject([{ connected: false, running: 0, queued: 0 }])
     const { jobs } = await lab.json<{ jobs: { id: string }[] }>('job list')
     await lab.json(`job abort ${jobs[0]?.id}`)

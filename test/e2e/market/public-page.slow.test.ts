@@ -102,7 +102,10 @@ describe("a lab's public page", () => {
     await peer.start()
     await peer.dial(multiaddr(node.addresses[0]))
 
-    await run('invite', 'revoke', made.id)
+    const second = await invite('--web')
+    expect(await run('invite', 'revoke', second.id)).toEqual({ revoked: second.id, pageOpenBy: [made.id] })
+    expect((await fetch(link)).status).toBe(200)
+    expect(await run('invite', 'revoke', made.id)).toEqual({ revoked: made.id, pageOpenBy: [] })
     expect(
       await fetch(link).then(
         ({ status }) => status,
@@ -149,6 +152,7 @@ describe("a lab's public page", () => {
     expect(await page.getByRole('heading', { level: 1 }).textContent()).toBe(`Glacier ${MARKUP}`)
     expect(await page.locator('#about em').textContent()).toBe('model')
     expect(await page.locator('img, a[href^="javascript"]').count()).toBe(0)
+    expect(await page.locator('#about a').getAttribute('target')).toBe('_blank')
     expect(await page.getByRole('button', { name: 'Lend this computer' }).isEnabled()).toBe(true)
     for (const width of [1280, 360]) {
       await page.setViewportSize({ width, height: 800 })
@@ -242,6 +246,20 @@ describe("a lab's public page", () => {
         .map(({ peerId }) => peerId)
         .toSorted()
     )
+  })
+
+  it('counts one person behind a declared CDN as one host, and warns of a CDN that is not declared', async () => {
+    const { node, invite, api } = await startLab(['--api-proxy', '127.0.0.1,11.22.0.0/16'])
+    const { link } = await invite('--web')
+    const through = async (chain: string) => await dialThrough(node, link, { headers: { 'x-forwarded-for': chain } })
+    for (const cdn of ['11.22.1.1', '11.22.2.1']) await volunteer(cdn, await through(`12.0.0.1, ${cdn}`), {})
+    const status = async () =>
+      (await api.call('GET', '/v1/computing/status')) as ReturnType<CoordinatorAccess['status']>
+    await until(async () => (await status()).workers === 2)
+    expect((await status()).sharedAddress?.hosts).toBe(1)
+    expect(node.log()).not.toContain('--api-proxy')
+    await volunteer('undeclared', await through('12.0.0.1, 13.0.0.1'), {})
+    await until(async () => /13\.0\.0\.1.*--api-proxy/.test(node.log()))
   })
 
   it('counts all tabs behind an undeclared proxy on the same machine as one host', async () => {
