@@ -9,7 +9,7 @@ import { resumeAfterRejection, rejectCoordinator } from './coordinator-session.t
 import { countLoss } from './billing/credit.ts'
 import { isNearlyFull, LOW_DISK_FRACTION } from './eligibility.ts'
 import { type Allowance, allowanceOf, type OwnerCommand, unlimited, withCommand } from './owner/allowance.ts'
-import { appDenied, coordinatorDenied, drainingReason, runShareOf } from './owner/restrictions.ts'
+import { appDenied, coordinatorDenied, drainingReason, hasFullDisk, runShareOf } from './owner/restrictions.ts'
 import type { Machine, OwnerUpdate, WorkerState, WorkerTurn } from './state.ts'
 
 /** The owner's manual override. */
@@ -200,6 +200,7 @@ export function onMachine(turn: WorkerTurn, update: Partial<Machine>): void {
 function differs(before: Machine, next: Machine): boolean {
   const [diskBefore, disk] = [before.hardware.diskFreeMiB, next.hardware.diskFreeMiB]
   return (
+    hasFullDisk(before) !== hasFullDisk(next) ||
     before.cores !== next.cores ||
     before.memoryMiB !== next.memoryMiB ||
     before.numericClass !== next.numericClass ||

@@ -8,7 +8,7 @@ import { freeForMs } from './bidding.ts'
 import { earningsToday, creditFor } from './billing/credit.ts'
 import { type CurrentJob, currentJobs } from './current-work.ts'
 import type { Allowance, Conditions } from './owner/allowance.ts'
-import { whyNoNewWork } from './owner/restrictions.ts'
+import { hasFullDisk, whyNoNewWork } from './owner/restrictions.ts'
 import { priceRules } from './price-rules.ts'
 import { slotFreeAt } from './run-queue.ts'
 import type { CoordinatorView, Machine, WorkerState } from './state.ts'
@@ -175,10 +175,10 @@ function coordinatorDescriptions({ config }: WorkerState): Readonly<Record<strin
   )
 }
 
-function stateOf({ draining, owner: { allowance } }: WorkerState, running: number): WorkerStatus['state'] {
+function stateOf({ draining, machine, owner: { allowance } }: WorkerState, running: number): WorkerStatus['state'] {
   if (draining !== undefined) return 'draining'
   if (allowance.suspended) return 'suspended'
-  if (!allowance.takesWork) return 'finishing'
+  if (!allowance.takesWork || hasFullDisk(machine)) return 'finishing'
   if (allowance.reason !== undefined) return 'reduced'
   return running > 0 ? 'working' : 'ready'
 }

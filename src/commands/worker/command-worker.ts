@@ -23,7 +23,7 @@ import {
 import { removeTree } from '../../fs/remove-tree.ts'
 import { abortable, deadline } from '../../util/deadline.ts'
 import { commandScratch } from '../../util/paths.ts'
-import { appDenied, coordinatorDenied, whyNoNewWork } from '../../worker/owner/restrictions.ts'
+import { appDenied, coordinatorDenied, whyNoNewCommands } from '../../worker/owner/restrictions.ts'
 import type { WorkerStatus } from '../../worker/reports.ts'
 import { CallerRoots } from './caller-roots.ts'
 import type { CommandHost } from './command-host.ts'
@@ -136,7 +136,7 @@ export class CommandWorker implements CommandServer {
       const refusal = this.#followAdmission(session)
       if (refusal === undefined && session.isAdmitted !== true) continue
       const unsupported = refusal ?? session.unsupported
-      const why = whyNoNewWork(state) ?? coordinatorDenied(state, session.peer)
+      const why = whyNoNewCommands(state) ?? coordinatorDenied(state, session.peer)
       const offer: WorkerOffer = {
         name: state.config.name ?? '',
         memoryMiB,

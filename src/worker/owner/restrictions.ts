@@ -1,6 +1,8 @@
 import { nameRefusal, type OwnerRules, patternMatches } from '../../model/owner-rules.ts'
 import { reason, type Reason } from '../../model/reasons.ts'
 import type { WorkerState } from '../state.ts'
+import { LIMITS } from '../../model/limits.ts'
+import { MIB } from '../../model/units.ts'
 
 /**
  * The duty cycle that keeps all tasks within a fractional core allowance. In a container, the machine itself may have
@@ -12,7 +14,22 @@ export function runShareOf({ owner: { allowance }, machine }: Pick<WorkerState, 
 }
 
 /** Why no new task may begin here; undefined when it may. */
-export function whyNoNewWork({ draining, owner }: WorkerState): Reason | undefined {
+export function whyNoNewWork(state: WorkerState): Reason | undefined {
+  return whyNoNewCommands(state) ?? (hasFullDisk(state.machine) ? DISK_FULL : undefined)
+}
+
+const DISK_FULL = reason(
+  'DISK_FULL',
+  `its disk has less than ${LIMITS.diskReserveBytes / MIB} MiB free: it takes work again once there is space`
+)
+
+/** Tasks fail while the reserve is not free. */
+export function hasFullDisk({ hardware }: WorkerState['machine']): boolean {
+  return hardware.diskFreeMiB * MIB < LIMITS.diskReserveBytes
+}
+
+/** A full disk does not stop the owner's commands: with `--in-place`, they may be meant to free space. */
+export function whyNoNewCommands({ draining, owner }: WorkerState): Reason | undefined {
   if (draining !== undefined) return drainingReason(draining)
   return owner.allowance.takesWork ? undefined : owner.allowance.reason
 }

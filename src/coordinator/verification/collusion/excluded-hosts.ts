@@ -16,7 +16,7 @@ import { resubmission } from '../../remedies.ts'
 // get only colluders, even if they are a minority of the capable hosts.
 
 /** An attacker can exhaust these on all honest workers. */
-const QUOTAS: readonly (ReasonCode | undefined)[] = ['TRAFFIC_QUOTA', 'DISK_QUOTA']
+const QUOTAS: readonly (ReasonCode | undefined)[] = ['TRAFFIC_QUOTA', 'DISK_QUOTA', 'DISK_FULL']
 /** Temporary failures that only honest workers report, and that attackers can induce. */
 const TEMPORARY_FAILURES: readonly (ReasonCode | undefined)[] = [
   'COORDINATOR_UNFAIR',
