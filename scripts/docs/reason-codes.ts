@@ -183,6 +183,10 @@ export const REASONS: Readonly<Record<ReasonCode, Explanation>> = {
   CHUNK_FAILED: ['The chunk failed permanently.', 'Read its error and `job logs ID --chunk N`, then run `job retry`.'],
   JOB_ENDED: ['The job completed, failed or was aborted.', NO_ACTION],
   LEASE_LOST: ['The worker reconnected without this attempt. The chunk is retried.', NO_ACTION],
+  TAKES_MACHINES_DOWN: [
+    'Several machines went down while running this chunk, far more often than with the others.',
+    'Try the chunk with `app test --chunk`, where losing the machine does no harm.'
+  ],
   CHECKPOINT_NOT_SAVED: [
     'A checkpoint is too large or unreadable. The task goes on, and an interruption takes it further back.',
     'Keep less in `CHECKPOINT_DIR`, or raise `checkpoint.max_mib` in the manifest.'
@@ -302,7 +306,7 @@ export const REASONS: Readonly<Record<ReasonCode, Explanation>> = {
   ],
   ENGINE_GONE: ['The container engine stopped responding.', 'Restart the engine. The worker detects it automatically.'],
   DISK_FULL: [
-    'The container failed with under 16 MiB of free disk, or its `USER_CACHE_DIR` was evicted.',
+    "The worker's disk is nearly full, or a task's `USER_CACHE_DIR` was evicted.",
     'Free space on the worker, or raise `diskGib`.'
   ],
 

@@ -78,6 +78,9 @@ import { assignGuests } from './verification/collusion/guest-classes.ts'
 import { pardon } from './verification/pardon.ts'
 import { withdrawDistrustedResults } from './verification/distrust.ts'
 import { onJobWaits } from './passing-faults.ts'
+import { advanceClaims, onClaimChecked } from './billing/back-pay.ts'
+import { moveQueuedLeases } from './scheduling/queued-leases.ts'
+import { finishStop } from './job-stop.ts'
 
 /**
  * Handles one event deterministically: all inputs come from the turn, and all outputs go into it. Throws only to
@@ -181,6 +184,9 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       break
     case 'results-held':
       onResultsHeld(state, findJob(state, event.jobId), event)
+      break
+    case 'claim-checked':
+      onClaimChecked(turn, event)
       break
     case 'paid-read':
       onPaidRead(turn, findJob(state, event.jobId), event.read)
@@ -357,6 +363,7 @@ function handleTick(turn: Turn): void {
   expireEphemeralWorkers(turn, tickGapMs)
   if (!startScan(turn) && !wasPaused) return
   noteUndecided(turn)
+  advanceClaims(turn)
   countWastedAttempts(state)
   const jobs = jobsOfTurn(state)
   for (const job of jobs) {
@@ -371,6 +378,7 @@ function handleTick(turn: Turn): void {
     growHolds(turn, job)
     // even if a free-of-charge worker has capacity, as it may be ineligible for the pending chunks
     reclaimFunds(turn, job)
+    moveQueuedLeases(turn, job)
     copyStragglers(turn, job)
     leaveSlowClasses(turn, job)
     dropOverdueResults(turn, job)
@@ -421,6 +429,7 @@ export function finishCoordinatorTurn(turn: Turn): void {
       readDoubtedChunks(turn, job)
     }
     withdrawDistrustedResults(turn, job)
+    finishStop(turn, job)
     advanceJob(turn, job)
   }
   sendRevealRequests(turn)

@@ -2,6 +2,7 @@ import type { LogNote } from '../kernel/turn.ts'
 import type { FileRef } from '../model/files.ts'
 import type { BlobRef } from '../model/services.ts'
 import type { AttemptId } from '../model/task.ts'
+import type { BackPayClaim } from './state.ts'
 
 /** A result to be checked, and the workers that have it. */
 export interface ResultToCheck {
@@ -54,6 +55,8 @@ export type CoordinatorEffect =
       readonly chunk: number
       readonly results: readonly ResultToCheck[]
     }
+  /** `claim-checked` follows */
+  | { readonly kind: 'check-claim'; readonly claim: BackPayClaim }
   /** reads these chunks from the store; `paid-read` follows */
   | { readonly kind: 'read-paid'; readonly jobId: string; readonly chunks: readonly number[] }
   | { readonly kind: 'assemble'; readonly jobId: string }

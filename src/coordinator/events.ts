@@ -3,7 +3,7 @@ import type { MachineTools } from '../model/machine-tools.ts'
 import type { Verdict } from '../model/block.ts'
 import type { DirectView } from '../model/direct.ts'
 import type { FileRef } from '../model/files.ts'
-import type { Assembly, JobError, JobSettings } from '../model/job.ts'
+import type { Assembly, JobError, JobSettings, AbortAfter } from '../model/job.ts'
 import type { ChunkRef } from '../model/pending-hash.ts'
 import type { Readiness } from '../model/pipeline.ts'
 import type { Reason } from '../model/reasons.ts'
@@ -61,6 +61,7 @@ export type CoordinatorEvent =
   | ResultsHeld
   | ResultsStored
   | ResultsChecked
+  | ClaimChecked
   | { readonly kind: 'paid-read'; readonly jobId: string; readonly read: readonly Chunk[] }
   | {
       readonly kind: 'assembled'
@@ -144,7 +145,9 @@ export interface SettingsUpdate {
 
 /** A user's request about a job; by default that of its owner. */
 export type JobControl = { readonly jobId: string; readonly user?: string | undefined } & (
-  | { readonly kind: 'abort' | 'pause' | 'resume' }
+  | { readonly kind: 'pause' | 'resume' }
+  /** without `after`, the job ends in this turn */
+  | { readonly kind: 'abort'; readonly after?: AbortAfter | undefined }
   | { readonly kind: 'update'; readonly update: SettingsUpdate }
   | {
       readonly kind: 'retry'
@@ -154,6 +157,14 @@ export type JobControl = { readonly jobId: string; readonly user?: string | unde
       readonly update?: SettingsUpdate
     }
 )
+
+/** The outcome of the effect `check-claim`. */
+export interface ClaimChecked {
+  readonly kind: 'claim-checked'
+  readonly agrees: boolean
+  /** why the results could not be compared */
+  readonly text?: string
+}
 
 /** An own worker's checkpoint is stored here. */
 export interface CheckpointFetched {

@@ -16,6 +16,9 @@ import { isJobPaused } from './scheduling/work-left.ts'
 import { clearStall, reviewStalled } from './stalled.ts'
 import type { Turn } from './turn.ts'
 import { indexChunks, uncountFailures } from './job-counts.ts'
+import { checkComparisonSettings, COMPARISON_SETTINGS } from '../model/job-comparison.ts'
+import { claimsOf, reviewClaims } from './billing/back-pay.ts'
+import { stopJob } from './job-stop.ts'
 
 export function controlJob(turn: Turn, request: JobControl): void {
   const job = findJob(turn.state, request.jobId)
@@ -27,7 +30,8 @@ export function controlJob(turn: Turn, request: JobControl): void {
   }
   switch (request.kind) {
     case 'abort':
-      abortJob(turn, job)
+      if (request.after === undefined) abortJob(turn, job)
+      else stopJob(turn, job, request.after)
       return note()
     case 'retry':
       return note(retryJob(turn, job, request))
@@ -38,7 +42,7 @@ export function controlJob(turn: Turn, request: JobControl): void {
     case 'pause':
     case 'resume':
       requireUnfinished(job)
-      if (isJobPaused(job) === (request.kind === 'pause')) return
+      if ((record.pausedAt !== undefined) === (request.kind === 'pause')) return
       togglePause(turn, job)
       return note()
   }
@@ -69,6 +73,7 @@ function togglePause(turn: Turn, job: Job): void {
 const ALLOWANCES: readonly string[] = ['taskTimeout', 'memoryMiB', 'retries']
 
 function updateJob(turn: Turn, job: Job, update: SettingsUpdate): readonly SettingChange[] {
+  if (jobEnded(job.record.state) && acceptRulesLate(turn, job, update)) return []
   requireUnfinished(job)
   checkSettings(turn, job, update)
   const changes = applySettings(turn, job, update)
@@ -80,6 +85,16 @@ function updateJob(turn: Turn, job: Job, update: SettingsUpdate): readonly Setti
   }
   if (changes.length > 0 && !isJobPaused(job)) clearStall(turn, job)
   return changes
+}
+
+/** An ended job does not change, but new rules can still get rejected results paid. Returns false if there are none. */
+function acceptRulesLate(turn: Turn, job: Job, { settings }: SettingsUpdate): boolean {
+  const given = Object.entries(settings).flatMap(([name, value]) => (value === undefined ? [] : name))
+  const areRules = given.length > 0 && given.every(name => COMPARISON_SETTINGS.some(setting => setting === name))
+  if (!areRules || claimsOf(turn.state, job).length === 0) return false
+  checkComparisonSettings({ app: job.record.spec.app, config: settings })
+  reviewClaims(turn, job, settings)
+  return true
 }
 
 /** Lets workers that have failed on a former limit try the chunk again. */

@@ -20,9 +20,10 @@ function clear(index: ReadonlySet<number>): void {
   ;(index as Set<number>).clear()
 }
 
-export function countExecution({ record }: Job, isReference: boolean): void {
+export function countExecution({ record }: Job, on: 'coordinator' | 'own worker' | 'volunteer'): void {
   writable(record).executions++
-  if (isReference) writable(record).referenceRuns++
+  if (on === 'coordinator') writable(record).referenceRuns++
+  if (on === 'volunteer') writable(record).volunteerRuns = (record.volunteerRuns ?? 0) + 1
 }
 
 /** Call when a pending or active chunk has gained or lost an attempt. */
@@ -80,6 +81,7 @@ export function uncountResult(job: Job, chunk: Chunk): void {
   if (chunk.state === 'DECIDED') record.decided--
   if (chunk.reused !== undefined) record.reused = (record.reused ?? 1) - 1
   setCoverage(job, chunk, undefined)
+  setByVolunteers(job, chunk, false)
   setLate(job, chunk, false)
 }
 
@@ -109,6 +111,14 @@ export function setCoverage({ record }: Job, chunk: Chunk, kind: CoverageKind | 
   }
   chunk.coverage = kind
   writable((writable(record).coverage ??= { compared: 0, trusted: 0, proven: 0, unverified: 0 }))[kind]++
+}
+
+export function setByVolunteers({ record }: Job, chunk: Chunk, isByVolunteers: boolean): void {
+  const change = Number(isByVolunteers) - Number(chunk.isByVolunteers === true)
+  if (change === 0) return
+  writable(record).volunteerChunks = (record.volunteerChunks ?? 0) + change
+  if (isByVolunteers) chunk.isByVolunteers = true
+  else delete chunk.isByVolunteers
 }
 
 export function setLate(job: Job, chunk: Chunk, isLate: boolean): void {

@@ -83,6 +83,7 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
   returnEscrow(turn, job)
   job.record.endedAt = turn.date
   delete job.record.pausedAt
+  delete job.record.stopping
   if (state === 'CANCELLED' || (state === 'COMPLETED' && job.record.failed > 0)) job.record.canRetry = true
   setState(turn, job, state)
   for (const waiting of [job.needsAttempt, job.live.earlyFailure?.deferred ?? []])

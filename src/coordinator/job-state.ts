@@ -1,7 +1,7 @@
 import type { RateLimiter } from '../util/limits/rate.ts'
 import type { BidOutcome, Round } from '../market/auction.ts'
 import type { Verdict } from '../model/block.ts'
-import type { JobChecks, JobError, JobSpec } from '../model/job.ts'
+import type { AbortAfter, JobChecks, JobError, JobSpec } from '../model/job.ts'
 import type { HistoryEntry } from '../model/job-history.ts'
 import type { LostTime } from '../model/lost-time.ts'
 import type { RequirementsView } from '../model/machine.ts'
@@ -72,6 +72,8 @@ export interface Chunk {
   tolerated?: Readonly<Record<string, number>>
   /** one of those is larger than what honest machines have shown */
   hasNewTolerance?: true
+  /** its stored result counts in the job's `volunteerChunks` */
+  isByVolunteers?: true
   /** how its stored result counts in the job's `coverage` */
   coverage?: CoverageKind
 
@@ -84,6 +86,8 @@ export interface Chunk {
   missed?: Chunk['unable']
   /** a trusted worker failed where a proven host has a result; that host is penalized unless others confirm it */
   failedAtTrusted?: true
+  /** runs that ended with their machine; see scheduling/lost-machines.ts */
+  lostOn?: readonly { readonly host: string; readonly epoch: number }[]
   /** workers on which the app itself failed */
   appFailures: readonly string[]
   /** operators whose nodes failed; the worker if it declares no operator */
@@ -209,6 +213,8 @@ export interface JobRecord {
   isWaiting?: true
   /** since when it begins no chunk; its timeout stands still meanwhile */
   pausedAt?: number
+  /** it was aborted, and ends by this time at the latest; see job-stop.ts */
+  stopping?: { readonly after: AbortAfter; readonly until: number }
   history?: readonly HistoryEntry[]
   /** it was aborted or lacks chunks, and still has all that a retry needs. A failed job always has */
   canRetry?: true
@@ -240,6 +246,8 @@ export interface JobRecord {
   spent: bigint
   /** the part for own workers, which is recorded but not charged */
   ownWork: bigint
+  /** paid for rejected results, in addition to `spent`; see billing/back-pay.ts */
+  backPay?: bigint
   /** own work not yet posted to the ledger, by worker */
   ownUncounted: Record<string, bigint>
 
@@ -267,6 +275,11 @@ export interface JobRecord {
   // verification
   readonly executions: number
   readonly referenceRuns: number
+  /** runs on other people's machines, and the stored results that needed no other run */
+  readonly volunteerRuns?: number
+  readonly volunteerChunks?: number
+  /** runs that ended with their machine */
+  lostRuns?: number
   disputes: number
   /** strikes given for its results */
   strikes: number

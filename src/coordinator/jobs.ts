@@ -24,6 +24,7 @@ import { RunningHolds } from './running-holds.ts'
 import { newLiveState } from './live-state.ts'
 import { discardReused, noteSharedSeed } from './reuse/adopt.ts'
 import { indexChunks } from './job-counts.ts'
+import { reviewClaims } from './billing/back-pay.ts'
 
 /**
  * Starts a job. Funds are taken as chunks are leased. Idempotent, so a client can resubmit after an outage.
@@ -142,6 +143,7 @@ export function startRunning(
   continueIngest(turn, job)
   expectHosts(turn, job)
   setState(turn, job, 'RUNNING')
+  reviewClaims(turn, job)
 }
 
 /** Settles payment and starts assembly once no chunk is left to verify. */

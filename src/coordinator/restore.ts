@@ -20,6 +20,7 @@ import { countHosts } from './verification/collusion/missing-hosts.ts'
 import { type Chunk, chunksAt, idOf, compactChunk, isStored, type Job } from './job-state.ts'
 import { type KnownMachine, type CoordinatorConfig, type CoordinatorState, RECONNECT_GRACE_MS } from './state.ts'
 import {
+  BACK_PAY,
   BATCHES,
   CHUNKS,
   CONTRIBUTORS,
@@ -106,6 +107,7 @@ async function loadRecords(store: Store, state: CoordinatorState, now: number): 
   for await (const [worker, user] of CONTRIBUTORS.entries(store)) state.contributors.set(worker, user)
   for await (const [user, spending] of SPENDING.entries(store)) state.spending.set(user, spending)
   for await (const [peer, donation] of DONATIONS.entries(store)) state.donations.set(peer, donation)
+  for await (const [key, claim] of BACK_PAY.entries(store)) state.claims.set(key, claim)
   const machines: (readonly [string, KnownMachine])[] = []
   for await (const entry of MACHINES.entries(store)) machines.push(entry)
   for (const [peer, machine] of machines.sort(([, a], [, b]) => a.seenAt - b.seenAt)) state.machines.set(peer, machine)
@@ -164,6 +166,7 @@ export function freshState(
     reputations: new Map(),
     incidents: [],
     unpaid: new Map(),
+    claims: new Map(),
     delayed: new DelayedMessages(),
     batchId: 0,
     longLists: new WeakMap(),

@@ -1,7 +1,7 @@
 import { resultCheckerOf } from '../model/block.ts'
 import { type Reason, reason, REASON_CODES, type ReasonCode } from '../model/reasons.ts'
 import { independentAmong } from './verification/collusion/hosts.ts'
-import { canRunReference, runsHere } from './verification/local-checks.ts'
+import { canRunReference, mayRunReference, runsHere } from './verification/local-checks.ts'
 import { decidesAlone, fixedReplicas, isAdaptive } from './verification/policy.ts'
 import { reachableCredibility } from './verification/reachable-credibility.ts'
 import { attemptsIn } from './attempt.ts'
@@ -29,7 +29,7 @@ import { canBeginFresh } from './scheduling/next-chunk.ts'
 import { isProven } from './verification/trust.ts'
 import type { Award } from './awards.ts'
 import { type Chunk, chunksAt, type Job } from './job-state.ts'
-import { isJobPaused, pendingChunks } from './scheduling/work-left.ts'
+import { pendingChunks } from './scheduling/work-left.ts'
 import type { CoordinatorState, WorkerView } from './state.ts'
 import type { Turn } from './turn.ts'
 import { whyBatchesWait } from './verification/pipeline/audits.ts'
@@ -53,7 +53,7 @@ const GRACE_MS = 1500
 export function reviewStalled(turn: Turn, job: Job): void {
   const { record } = job
   if (record.state !== 'RUNNING' && record.state !== 'STALLED') return
-  if (isJobPaused(job)) {
+  if (record.pausedAt !== undefined) {
     if (record.reason?.code === 'JOB_PAUSED') return
     clearStall(turn, job)
     return setState(turn, job, 'STALLED', pausedReason(record.id))
@@ -103,7 +103,7 @@ function whyNotChecked(state: CoordinatorState, job: Job): Reason | undefined {
 /** The main reason why a job is blocked; undefined if it is merely between steps. */
 export function whyStalled(turn: Turn, job: Job): Reason | undefined {
   const { state } = turn
-  if (isJobPaused(job)) return pausedReason(job.record.id)
+  if (job.record.pausedAt !== undefined) return pausedReason(job.record.id)
   if (job.live.resultChecksDue.size > 0 && hasOwnChecker(job) && !canRunReference(state, job)) {
     return reason(
       'PLATFORM_NOT_OFFERED',
@@ -144,7 +144,8 @@ function whyNoWorkerRuns(turn: Turn, job: Job): Reason | undefined {
   if (connected.length === 0)
     return reason(
       'NO_WORKERS',
-      'no worker is connected: start one with "nightshift worker --peer <address>" or "nightshift cluster up"'
+      'no worker is connected: start one with "nightshift worker --peer <address>" or "nightshift cluster up", ' +
+        'or invite volunteers with "nightshift invite"'
     )
   const blocked = connected.map(worker => ({ worker, why: reportedObstacles(state, job, worker, now) }))
   const fitting = blocked.filter(({ why }) => why.length === 0).map(({ worker }) => worker)
@@ -236,6 +237,11 @@ function noChunkToLease(turn: Turn, job: Job): Reason | undefined {
     )
   }
   if (lacksChecks(state, job, stuck)) return whyChecksWait(state, job)
+  if (canRunReference(state, job) && !mayRunReference(state, job))
+    return reason(
+      'TOO_FEW_WORKERS',
+      `chunk ${stuck.index} waits for a run on the coordinator, which is busy with another`
+    )
   return reason(
     'TOO_FEW_WORKERS',
     `chunk ${stuck.index} needs another independent worker: all connected ones have run it`

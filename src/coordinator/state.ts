@@ -17,6 +17,8 @@ import type { InFlight } from './in-flight.ts'
 import type { Job } from './job-state.ts'
 import type { ContainerGpuLimits } from '../model/gpu.ts'
 import type { PublicNames } from '../model/lab-page.ts'
+import type { JobSettings } from '../model/job.ts'
+import type { AttemptId } from '../model/task.ts'
 
 /** A worker as the coordinator sees it. */
 export interface WorkerView {
@@ -66,6 +68,24 @@ export interface Donation extends PublicNames {
   /** run time */
   readonly ms: number
   readonly results: number
+}
+
+/** A rejected result that is paid if a later rule accepts it; see billing/back-pay.ts. */
+export interface BackPayClaim {
+  readonly attempt: AttemptId
+  readonly worker: string
+  readonly host: string
+  readonly holdId: string
+  /** units */
+  readonly pay: bigint
+  /** run time */
+  readonly ms: number
+  readonly at: number
+  readonly files: readonly FileRef[]
+  /** the files of the accepted result */
+  readonly accepted: readonly FileRef[]
+  /** set while it waits to be checked under this job's rules, with these changes */
+  readonly rules?: { readonly jobId: string; readonly settings?: JobSettings } | undefined
 }
 
 /** A fault that earned a strike. */
@@ -207,6 +227,10 @@ export interface CoordinatorState {
   /** the user who may spend each worker's earnings */
   readonly contributors: Map<string, string>
   readonly spending: Map<string, Spending>
+  /** by attempt */
+  readonly claims: Map<string, BackPayClaim>
+  /** the claim that is being checked, as it was then */
+  checkedClaim?: BackPayClaim | undefined
   /** owed for verified results, units */
   readonly unpaid: Map<string, bigint>
   /** receipts signed by this coordinator but missing from its ledger, until adopted */

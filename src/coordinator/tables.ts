@@ -8,7 +8,7 @@ import type { Draw } from '../verification/audit-draw.ts'
 import type { WorkerReputation } from '../verification/worker-reputation.ts'
 import { type Attempt, listSize } from './attempt.ts'
 import type { Chunk, JobRecord } from './job-state.ts'
-import type { Donation, Incident, KnownMachine, Spending } from './state.ts'
+import type { BackPayClaim, Donation, Incident, KnownMachine, Spending } from './state.ts'
 
 // Everything a coordinator stores, except the ledger, which has its own keys (ledger/ledger.ts).
 
@@ -20,7 +20,7 @@ type StoredJob = Omit<JobRecord, 'spec'>
 type JobJson = Omit<StoredJob, 'ownUncounted'> & {
   readonly ownUncounted: readonly (readonly [worker: string, units: string])[]
 }
-const AMOUNTS: Codec<StoredJob> = withBigints('budget', 'maxPrice', 'spent', 'ownWork')
+const AMOUNTS: Codec<StoredJob> = withBigints('budget', 'maxPrice', 'spent', 'ownWork', 'backPay')
 
 export const JOBS = stored('job').collection<StoredJob, JobJson>({
   toJson: ({ ownUncounted, ...record }) => ({
@@ -173,6 +173,9 @@ export interface StoredBatch {
 }
 /** by job and id */
 export const BATCHES = stored('batch').collection<StoredBatch>()
+
+/** by attempt */
+export const BACK_PAY = stored('back-pay').collection<BackPayClaim>(withBigints('pay'))
 
 /** by worker */
 export const REPUTATIONS = stored('reputation').collection<WorkerReputation>()

@@ -1,5 +1,6 @@
 import type { AcceptedDifference } from './comparison.ts'
 import { describeAccepted } from './difference-text.ts'
+import { counted } from './labels.ts'
 
 /** How many of a job's accepted chunks were checked, and where the others came from. */
 export interface Coverage {
@@ -32,7 +33,23 @@ export function describeCoverage({ compared, trusted, proven, unverified, maxWro
   return parts.join('; ')
 }
 
+/** How much of a job other people's machines have computed. */
+export interface VolunteerShare {
+  /** the chunks that needed no run on the coordinator or an own worker, of those that the job computed */
+  readonly chunks: number
+  readonly of: number
+  /** all runs on volunteers */
+  readonly runs: number
+  /** why that is little, if it is */
+  readonly why?: string
+}
+
+function describeVolunteers({ chunks, of, runs, why }: VolunteerShare): string {
+  return `computed ${chunks} of ${of} chunks for you, in ${counted(runs, 'run')}${why === undefined ? '' : `; ${why}`}`
+}
+
 interface Checks {
+  readonly volunteers?: VolunteerShare
   readonly coverage?: Coverage
   readonly largestAccepted?: AcceptedDifference
   readonly unverifiedParts?: readonly string[]
@@ -40,13 +57,14 @@ interface Checks {
 
 /** What a job checked and what it let pass, as labelled lines. */
 export function checkRows(
-  { coverage, largestAccepted, unverifiedParts }: Checks,
+  { coverage, largestAccepted, unverifiedParts, volunteers }: Checks,
   done: number
 ): readonly (readonly [label: string, text: string])[] {
   const rows = [
     ['checked', coverage && describeCoverage(coverage, done)],
     ['tolerated', largestAccepted && `the largest difference was in ${describeAccepted(largestAccepted)}`],
-    ['unverified', unverifiedParts?.join('; ')]
+    ['unverified', unverifiedParts?.join('; ')],
+    ['volunteers', volunteers && describeVolunteers(volunteers)]
   ] as const
   return rows.flatMap(([label, text]) => (text === undefined ? [] : [[label, text] as const]))
 }

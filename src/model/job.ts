@@ -11,7 +11,7 @@ import type { HistoryEntry } from './job-history.ts'
 import { type CHANGEABLE_SETTINGS, type JobConfig, JobConfigSchema, type REVISED_SETTINGS } from './job-settings.ts'
 import type { ReuseView } from './reuse.ts'
 import type { DirectView } from './direct.ts'
-import type { Coverage } from './coverage.ts'
+import type { Coverage, VolunteerShare } from './coverage.ts'
 import type { AcceptedDifference, Dispute } from './comparison.ts'
 
 export type JobSettings = Partial<Pick<JobConfig, (typeof CHANGEABLE_SETTINGS)[number]>>
@@ -156,6 +156,7 @@ interface VerificationView {
   readonly tolerance?: number
   /** the largest difference between two results that counted as equal */
   readonly largestAccepted?: AcceptedDifference
+  readonly volunteers?: VolunteerShare
   /** the files that are not compared, and the parts of others that differed and that the comparator leaves out */
   readonly unverifiedParts?: readonly string[]
   /** the globs of `check` that no result has matched so far */
@@ -253,3 +254,12 @@ export interface JobSummary extends Pick<JobView, 'user' | 'state' | 'createdAt'
 
 /** How the warning begins that a job's first chunks have failed. Clients show it at once. */
 export const EARLY_FAILURE_WARNING = 'the first chunks have failed alike'
+
+/**
+ * What an aborted job waits for before it ends.
+ * - `results`: running tasks stop, and the results that suffice as they are get accepted and paid
+ * - `checks`: finished results also get the further runs that they need
+ * - `runs`: running tasks finish too
+ */
+export const ABORT_AFTER = ['results', 'checks', 'runs'] as const
+export type AbortAfter = (typeof ABORT_AFTER)[number]

@@ -36,6 +36,7 @@ import { pick } from '../util/pick.ts'
 import { CHANGEABLE_SETTINGS } from '../model/job-settings.ts'
 import { reusedJobId, withReusedJob } from './reuse.ts'
 import { COMPARISON_SETTINGS } from '../model/job-comparison.ts'
+import type { AbortAfter } from '../model/job.ts'
 
 interface OrderContext {
   readonly store: Store
@@ -355,10 +356,10 @@ export class Orders {
   }
 
   /** Stops a job, or forgets one that never started. */
-  async abort(user: User, id: string): Promise<void> {
+  async abort(user: User, id: string, after?: AbortAfter): Promise<void> {
     const { order, job } = this.#list.get(user, id)
     if (job === undefined) await this.#forget(order.id)
-    else await this.#list.sourceOf(order.id).abort(order.id, user.id)
+    else await this.#list.sourceOf(order.id).abort(order.id, user.id, after)
   }
 
   /** Whether the job's input file has yet to be uploaded or copied into the job. */

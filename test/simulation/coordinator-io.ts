@@ -1,5 +1,7 @@
 import type { CoordinatorEffect } from '../../src/coordinator/effects.ts'
 import { findJob } from '../../src/coordinator/jobs.ts'
+import { specWithSettings } from '../../src/coordinator/job-settings.ts'
+import type { BackPayClaim } from '../../src/coordinator/state.ts'
 import { resultHash } from '../../src/model/files.ts'
 import { paidRead } from './jobs.ts'
 import type { SimulatedNetwork } from './network.ts'
@@ -91,6 +93,9 @@ export class SimulatedCoordinatorIo {
         const found = unavailableAt.length > 0 ? {} : judged
         this.#network.onCoordinator({ kind: 'results-checked', jobId, chunk, values, unavailableAt, ...found })
       })
+    } else if (effect.kind === 'check-claim') {
+      const agrees = this.#agreesNow(effect.claim)
+      this.#later(5, () => this.#network.onCoordinator({ kind: 'claim-checked', agrees }))
     } else if (effect.kind === 'read-paid') {
       const read = paidRead(effect, this.#read)
       this.#later(5, () => this.#network.onCoordinator(read))
@@ -99,6 +104,15 @@ export class SimulatedCoordinatorIo {
         this.#network.onCoordinator({ kind: 'assembled', jobId: effect.jobId, outputs: 0 })
       })
     }
+  }
+
+  #agreesNow({ rules, files, accepted }: BackPayClaim): boolean {
+    const job = findJob(this.#network.coordinator, rules?.jobId ?? '')
+    const spec = specWithSettings(job.record.spec, rules?.settings ?? {})
+    const kinds = [accepted, files].map(
+      list => this.resultKinds.get(resultHash({ exitCode: 0, files: list })) ?? 'wrong'
+    )
+    return judgeResults({ ...job, record: { ...job.record, spec } }, kinds).verdict === 'yes'
   }
 
   #later(ms: number, run: () => void): void {

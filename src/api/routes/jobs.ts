@@ -7,7 +7,7 @@ import { clientDisconnectSignal, SHORT_BODY_BYTES, allowLargeBodies } from '../s
 import { streamJsonList } from '../json-list.ts'
 import { ReadQueues } from '../user-queues.ts'
 import { ParamsSchema } from '../../model/block.ts'
-import { Predecessors } from '../../model/job.ts'
+import { ABORT_AFTER, Predecessors } from '../../model/job.ts'
 import type { OrderChange, OrderedJob } from '../../service/stored-order.ts'
 import type { User } from '../../service/records.ts'
 import type { Service } from '../../service/service.ts'
@@ -42,6 +42,15 @@ import {
   statesNamed
 } from './job-schemas.ts'
 import { signedFileUrls } from './signed-urls.ts'
+
+const AbortQuery = Type.Object({
+  after: Type.Optional(
+    Type.Union(
+      ABORT_AFTER.map(after => Type.Literal(after)),
+      { description: 'checks: finished runs are checked and paid first; runs: running tasks finish too' }
+    )
+  )
+})
 
 const LONG = ['params', 'config', 'dataSource', 'dataDestination'] as const
 const ListedJob = Type.Composite([Type.Omit(JobSchema, LONG), Type.Partial(Type.Pick(JobSchema, LONG))])
@@ -228,9 +237,9 @@ export function jobRoutes(server: Routes, service: Service): void {
   )
   verb(
     'abort',
-    { summary: 'Stop a job, or delete one that never ran', response: GenericResponse },
-    async ({ user, params }) => {
-      await orders.abort(user, params.id)
+    { summary: 'Stop a job, or delete one that never ran', querystring: AbortQuery, response: GenericResponse },
+    async ({ user, params, query }) => {
+      await orders.abort(user, params.id, (query as Static<typeof AbortQuery>).after)
       return DONE
     }
   )

@@ -19,7 +19,10 @@ export async function update(id: string, command: CommandOptions & SettingOption
       remedy: 'add an option such as --budget; --help lists them'
     })
   const job = await (await findCoordinator(command.data)).jobs.update(id, settings)
-  printResult(command.output, job, `job ${job.id} now has ${values.join(', ')}`)
+  const text = jobEnded(job.state)
+    ? `job ${job.id} has ended; runs that differed are paid if they agree under ${values.join(', ')}`
+    : `job ${job.id} now has ${values.join(', ')}`
+  printResult(command.output, job, text)
 }
 
 export async function pause(id: string, command: CommandOptions): Promise<void> {

@@ -6,6 +6,9 @@ export interface Counts {
   readonly total: number
 }
 
+/** The reason of a signal that `--halt` has aborted. */
+export const HALTED = new DOMException('the halt condition holds', 'AbortError')
+
 function isHalted({ on, count, share = 1 }: Halt, { failed, succeeded, total }: Counts): boolean {
   const reached = { fail: failed, success: succeeded, done: failed + succeeded }[on]
   // as in GNU parallel, a share counts only after three commands
@@ -28,7 +31,7 @@ export function withHalt<C extends FilledCommand>(
   const stop = { now: new AbortController(), soon: new AbortController() }
   const count = ({ exitCode }: CommandOutcome): void => {
     counts[exitCode === 0 ? 'succeeded' : 'failed']++
-    if (isHalted(halt, counts)) stop[halt.when].abort()
+    if (isHalted(halt, counts)) stop[halt.when].abort(HALTED)
   }
   return {
     ...events,

@@ -51,6 +51,8 @@ import { acceptedResults, idsOfChangedJobs, JobChangeSignal, linesOfJob, viewsOf
 import { type JobFiles, storedFiles } from './job-files.ts'
 import { planReuse } from '../io/reuse.ts'
 import { awaitedFault } from '../passing-faults.ts'
+import type { AbortAfter } from '../../model/job.ts'
+import { MAX_STOP_MS } from '../job-stop.ts'
 
 /** How long to wait for a pending receipt. */
 const RECEIPT_TIMEOUT_MS = 60_000
@@ -208,9 +210,12 @@ export class JobAccess {
     await this.#io.request({ kind: 'predecessors', jobId, readiness })
   }
 
-  async abort(id: string, user?: string): Promise<JobView> {
+  /** With `results`, it resolves once the job has ended. Otherwise the job may go on for as long as its tasks take. */
+  async abort(id: string, user?: string, after: AbortAfter = 'results'): Promise<JobView> {
     const job = this.#find(id)
-    await this.#io.request({ kind: 'abort', jobId: job.record.id, user })
+    await this.#io.request({ kind: 'abort', jobId: job.record.id, user, after })
+    if (after === 'results')
+      for await (const { state } of this.changes(id, deadline(2 * MAX_STOP_MS.results))) if (jobEnded(state)) break
     return this.#view(job)
   }
 

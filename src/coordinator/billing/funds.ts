@@ -58,13 +58,17 @@ export function withdrawable(turn: Turn, job: Job): bigint {
 
 /** Budget that is neither spent nor in escrow. */
 function budgetLeft(state: CoordinatorState, job: Job): bigint {
-  const { budget, spent, ownWork } = job.record
-  return budget - (spent - ownWork) - balance(escrowOf(state, job))
+  return job.record.budget - paidToOthers(job.record) - balance(escrowOf(state, job))
+}
+
+/** Units that the job has paid to workers of other people. */
+export function paidToOthers({ spent, ownWork, backPay = 0n }: JobRecord): bigint {
+  return spent - ownWork + backPay
 }
 
 /** Units that the job has paid, or holds for work that it has given out. */
 export function committedFunds(state: CoordinatorState, job: Job): bigint {
-  return job.record.spent - job.record.ownWork + escrowOf(state, job).debitsPending
+  return paidToOthers(job.record) + escrowOf(state, job).debitsPending
 }
 
 /** Gives back what the escrow has beyond a budget that was lowered. */

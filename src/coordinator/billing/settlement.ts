@@ -280,7 +280,7 @@ function settleChunks(turn: Turn, job: Job, chunks: readonly Chunk[]): void {
 }
 
 /** Capped like the pay, or a worker could sleep its way up the ranking. */
-function donatedMs(job: Job, attempt: Attempt): number {
+export function donatedMs(job: Job, attempt: Attempt): number {
   return Math.min(ranMs(attempt), MAX_MEDIAN_MULTIPLE * job.durations.value || Infinity)
 }
 

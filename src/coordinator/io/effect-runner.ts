@@ -1,6 +1,6 @@
 import { expectManyListeners } from '#timers'
 import { createSemaphore, type Semaphore } from '../../util/limits/semaphore.ts'
-import { asNightshiftError, errorView, NightshiftError } from '../../model/errors.ts'
+import { asNightshiftError, errorMessage, errorView, NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { ChunkStore } from '../../model/services.ts'
 import { jobFinal } from '../../model/states.ts'
@@ -27,6 +27,7 @@ import { fetchResultFiles, readPaidChunks } from './result-files.ts'
 import { acquireUserPermit } from './user-permits.ts'
 import { logIgnoredFiles } from './compare-results.ts'
 import { rest } from '../../util/time-slicing.ts'
+import { checkClaim } from './check-claim.ts'
 
 /** Concurrent steps per user and kind. Each holds data in memory while it waits for a slow server or a sandbox. */
 const STEP_CONCURRENCY = { 'fetch-input': 16, deliver: 16, partition: 8, ingest: 8, assemble: 8 } as const
@@ -186,6 +187,16 @@ export class EffectRunner {
               text: message,
               unavailableAt: []
             })
+          }
+        )
+        break
+      case 'check-claim':
+        // not a step of its job, which may have ended
+        this.#track(
+          checkClaim(io, effect.claim, this.#closing.signal).then(checked => io.post(checked)),
+          error => {
+            if (!this.#closing.signal.aborted)
+              io.post({ kind: 'claim-checked', agrees: false, text: errorMessage(error) })
           }
         )
         break

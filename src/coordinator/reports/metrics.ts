@@ -2,6 +2,7 @@ import { available, userAccount } from '../../ledger/accounts.ts'
 import { UNITS_PER_BYC } from '../../model/bytechip.ts'
 import { jobEnded, type JobState } from '../../model/states.ts'
 import type { CoordinatorState } from '../state.ts'
+import { paidToOthers } from '../billing/funds.ts'
 
 /** A snapshot of a coordinator's gauges. */
 export interface CoordinatorGauges {
@@ -40,7 +41,7 @@ export function coordinatorGauges(state: CoordinatorState, away: number): Coordi
     count(jobs, record.state)
     if (record.state === 'STALLED') count(stalled, record.reason?.code ?? 'unknown')
     const user = userOf(record.user)
-    user.spent += byc(record.spent - record.ownWork + owed)
+    user.spent += byc(paidToOthers(record) + owed)
     if (jobEnded(record.state)) continue
     user.running += active.size
     user.queued += Math.max(0, record.chunkCount - record.verified - record.failed - active.size)

@@ -22,6 +22,9 @@ import { jobSettingsOf } from '../job-settings.ts'
 import type { Restriction } from '../../model/restriction.ts'
 import { checkCoverageOf } from '../verification/pipeline/coverage.ts'
 import { restrictionsOf } from '../verification/restrictions.ts'
+import { paidToOthers } from '../billing/funds.ts'
+import { lostMachinesWarning } from '../scheduling/lost-machines.ts'
+import { volunteerShareOf } from './volunteer-share.ts'
 
 function engineName(choice: EngineChoice): string {
   return 'builtin' in choice ? choice.builtin : `${choice.block.manifest.name}@${choice.block.manifest.version}`
@@ -66,6 +69,7 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
       differences: record.differences,
       tolerance: record.spec.config.tolerance,
       largestAccepted: record.largestAccepted,
+      volunteers: volunteerShareOf(job),
       ...unverifiedOf(record),
       overhead: computed === 0 ? 0 : Math.round((record.executions / computed) * 100) / 100,
       suspect: record.nondeterministic !== undefined
@@ -75,7 +79,7 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
     chunks: { total: record.chunkCount, done: record.verified, failed: record.failed, active: job.active.size },
     rate,
     ...(etaMs === undefined ? {} : { etaMs }),
-    cost: formatByc(record.spent - record.ownWork + job.owed),
+    cost: formatByc(paidToOthers(record) + job.owed),
     ownWork: formatByc(record.ownWork),
     budget: formatByc(record.budget),
     executions: record.executions,
@@ -104,10 +108,14 @@ function warningsOf(state: CoordinatorState, job: Job, now: number): readonly st
     ...assemblerWarnings,
     ...destinationWarnings,
     ...missingChunks(record),
-    ...[earlyFailureWarning(job)].filter(text => text !== undefined),
+    ...[earlyFailureWarning(job), lostMachinesWarning(job), stopNotice(record)].filter(text => text !== undefined),
     ...checkpointWarnings(record),
     ...verificationWarnings(state, job, now)
   ]
+}
+
+function stopNotice({ stopping }: JobRecord): string | undefined {
+  return stopping && 'it was aborted, and ends when the runs that it still wants are checked and paid'
 }
 
 function missingChunks({ id, state, failed, chunkCount, canRetry }: JobRecord): readonly string[] {
@@ -144,6 +152,8 @@ export interface MachineView {
   readonly version?: string
   /** that release is older than the coordinator's */
   readonly outdated?: boolean
+  /** its release is 0.6 or earlier, so that each batch of its results needs an audit */
+  readonly needsAuditPerBatch?: true
   readonly cpuModel: string
   readonly arch: string
   /** single-core benchmark, 1000 for the reference machine; 0 if unknown */
@@ -216,6 +226,7 @@ export function viewMachines(state: CoordinatorState, now: number): readonly Mac
       operator: worker?.offer?.operator ?? '',
       ...(worker?.offer?.suspended === undefined ? {} : { suspended: worker.offer.suspended }),
       slots: worker?.offer?.slotsTotal ?? 0,
+      ...(worker?.offer === undefined || worker.offer.acceptsRandomRounding ? {} : { needsAuditPerBatch: true }),
       ...leaseCounts(worker),
       earned: formatByc(postedTo(state, peer)),
       accepted: reputation.passes,

@@ -30,6 +30,7 @@ import { excuseAbsence, lastSeenAt, progressMs } from './absence.ts'
 import { endAttempt, requeue } from './attempts.ts'
 import { mayRun } from './eligibility.ts'
 import { isDistrusted } from '../verification/trust.ts'
+import { retractLostMachine } from './lost-machines.ts'
 
 // An attempt *lapses* when its worker is absent for too long. For billing and verification it has then expired: its
 // hold is void and its chunk is open to others. But the worker is not told to stop. When it returns, the attempt is
@@ -64,6 +65,7 @@ export function adopt(turn: Turn, peer: string, id: AttemptId | undefined): Atte
   const { job, chunk } = lapsed
   prepareVerification(turn, job, chunk, worker, verificationPolicy(turn.state, job, peer, turn.now))
   leaveBatch(lapsed)
+  retractLostMachine(lapsed)
   const found = { job, chunk, attempt: revive(turn, lapsed) }
   holdPayment(turn, job, idOf(found), found.attempt)
   if (found.attempt.state === 'COMMITTED') {

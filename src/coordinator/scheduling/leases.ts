@@ -189,7 +189,7 @@ export function lease(
   chunk.attempts = [...chunk.attempts, attempt]
   chunk.state = moveChunk(`${job.record.id}/${chunk.index}`, chunk.state, 'ACTIVE')
   indexOpenChunk(job, chunk)
-  countExecution(job, false)
+  countExecution(job, turn.state.ownMachines.has(worker.peer) ? 'own worker' : 'volunteer')
   worker.inFlight.add(attemptKey(id), chunk.input.sha256, slotsOf(worker), turn.now, workMs(job))
   turn.saveChunk(job, chunk)
   turn.send(worker.peer, {

@@ -29,6 +29,7 @@ import { adopt, findLapsed } from './adoption.ts'
 import { estimatedMs } from './estimates.ts'
 import { hasFreshChunk, isAtParallelLimit, measuredRuns } from './work-left.ts'
 import { specOfRevision } from './task.ts'
+import { giveUpIfFatal, noteLostMachine } from './lost-machines.ts'
 
 /** A worker is absent after this long without a heartbeat; see absence.ts. */
 export const LEASE_TTL_MS = 10_000
@@ -60,6 +61,7 @@ export function onLeaseAck(turn: Turn, worker: string, id: AttemptId | undefined
 const TRANSIENT_DECLINES: readonly ReasonCode[] = [
   'DRAINING',
   'BUSY',
+  'DISK_FULL',
   'CREDIT_LIMIT',
   'COORDINATOR_UNFAIR',
   'COORDINATOR_BEHIND',
@@ -119,7 +121,9 @@ export function onResume(turn: Turn, worker: string, resume: Resume): readonly A
     if (found === undefined || !attemptIsLive(found.attempt.state)) continue
     // back off, or a worker that loses every lease would keep getting the same chunks
     recordLeaseExpiry(turn, found.job, worker)
+    noteLostMachine(turn, found)
     endAttempt(turn, found, 'EXPIRED', reason('LEASE_LOST', 'the worker came back without this attempt'))
+    giveUpIfFatal(turn, found.job, found.chunk)
   }
   turn.send(worker, { resumeReply: { ...resumeStateFor(turn.state, worker), drop: unknown } })
   return known.filter((found): found is AttemptContext<CommittedAttempt> => found.attempt.state === 'COMMITTED')
@@ -256,7 +260,9 @@ export function expireAttempts(turn: Turn, job: Job): void {
       if (!lapses || (attempt.state !== 'COMMITTED' && !isCounted)) recordLeaseExpiry(turn, job, attempt.worker)
       // require a new bid: a dead connection looks alive for a while, and further leases would expire too
       job.live.awards.delete(attempt.worker)
+      if (lapses) noteLostMachine(turn, found)
       endAttempt(turn, found, 'EXPIRED', expiryReason(turn, attempt), { lapses })
+      giveUpIfFatal(turn, job, chunk)
       failExhaustedChunk(turn, job, chunk, 'LEASE_EXPIRED')
     }
   }

@@ -24,6 +24,7 @@ import { factsOf, hasRunsLeft } from '../verification/collusion/turn-facts.ts'
 import { outlastsWorker } from './lifetime.ts'
 import { hasFreshChunk, isAtParallelLimit } from './work-left.ts'
 import { takeFreshChunk } from '../job-counts.ts'
+import { meetsOtherSuspect } from './lost-machines.ts'
 
 /** Started chunks examined for a worker before it gets a fresh one. */
 const LOOK_AHEAD = 128
@@ -48,6 +49,7 @@ export function nextChunk(
   for (const index of waiting) {
     const chunk = job.chunks[index]
     if (chunk === undefined || outlastsWorker(turn, job, index, worker)) continue
+    if (meetsOtherSuspect(turn.state, chunk, worker)) continue
     const isOpen = (canStart || chunkNumericClass(chunk) !== undefined) && (hasCapacity || job.active.has(index))
     if (isOpen && mayRun(job, chunk, worker, turn.now) && mayCheck(turn, job, chunk, worker)) {
       const byProven = isReservedForProven(turn, job, chunk, proven)

@@ -91,8 +91,14 @@ export function executionsWanted(job: Job): number {
   return job.needsAttempt.size + freshChunks(job) * plannedReplicas(job)
 }
 
+/** True for a job that is paused, or on its way to an abort. */
 export function isJobPaused({ record }: Job): boolean {
-  return record.pausedAt !== undefined
+  return record.pausedAt !== undefined || record.stopping !== undefined
+}
+
+/** Whether not even a check may start. */
+export function startsNoRun({ record }: Job): boolean {
+  return record.stopping?.after === 'results'
 }
 
 /** Whether the job may begin no further chunk. Those that it has begun still get their checks. */

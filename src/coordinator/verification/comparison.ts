@@ -5,6 +5,7 @@ import { invalidatePoolFacts } from '../scheduling/pool-scans.ts'
 import type { Turn } from '../turn.ts'
 import { comparesByClass, coordinatorClass } from './comparability.ts'
 import { readmitDifferingWorkers } from './restrictions.ts'
+import { reviewClaims } from '../billing/back-pay.ts'
 
 /** Call after adopting new rules. Undecided results are compared again, and excluded workers come back. */
 export function comparisonChanged(turn: Turn, job: Job): void {
@@ -36,6 +37,7 @@ export function comparisonChanged(turn: Turn, job: Job): void {
   invalidatePoolFacts(state, job)
   turn.saveJob(job)
   readmitDifferingWorkers(turn, job)
+  reviewClaims(turn, job)
 }
 
 /** Two reference runs differed only in metadata. The job goes on comparing content, exactly. */

@@ -15,6 +15,7 @@ import type { ApiClient } from './api-client.ts'
 import type { JobInput, PlanInput } from '../../api/routes/job-schemas.ts'
 import { CHANGEABLE_SETTINGS } from '../../model/job-settings.ts'
 import type { PartialResult } from '../../model/partial-result.ts'
+import type { AbortAfter } from '../../model/job.ts'
 
 export const LIST_PAGE_SIZE = 500
 
@@ -155,9 +156,12 @@ export class Jobs {
     return { ...view, environment, chunk: index }
   }
 
-  /** Aborts a job and releases its unspent budget. */
-  async abort(id: string): Promise<JobView> {
-    await this.#client.post(pathOf(id, '/abort'))
+  /**
+   * Aborts a job and releases its unspent budget.
+   * @param after what the job still waits for; coordinators up to 0.6 wait for nothing
+   */
+  async abort(id: string, after?: AbortAfter): Promise<JobView> {
+    await this.#client.post(pathOf(id, after === undefined ? '/abort' : `/abort?after=${after}`))
     return await this.get(id)
   }
 

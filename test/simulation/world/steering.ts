@@ -4,7 +4,7 @@ import { specWithSettings } from '../../../src/coordinator/job-settings.ts'
 import type { Job } from '../../../src/coordinator/job-state.ts'
 import { appSeedOf } from '../../../src/coordinator/scheduling/chunk-seed.ts'
 import { formatByc } from '../../../src/model/bytechip.ts'
-import type { JobSettings } from '../../../src/model/job.ts'
+import { ABORT_AFTER, type JobSettings } from '../../../src/model/job.ts'
 import { jobEnded } from '../../../src/model/states.ts'
 import { simulatedJob, taskRef } from '../jobs.ts'
 import type { SimulatedCoordinator, Submission } from './coordinator.ts'
@@ -38,6 +38,7 @@ function steer(coordinator: SimulatedCoordinator, dice: Prng): void {
   if (kind === 'reuse') reuse(coordinator, job, dice)
   else if (kind === 'update' || kind === 'retry')
     send(coordinator, { kind, jobId, update: updateOf(coordinator, job, dice) })
+  else if (kind === 'abort') send(coordinator, { kind, jobId, after: dice.pick([undefined, ...ABORT_AFTER]) })
   else send(coordinator, { kind, jobId })
 }
 

@@ -8,7 +8,7 @@ import type { LogLine } from '../../../coordinator/io/job-logs.ts'
 import type { MachineView } from '../../../coordinator/reports/views.ts'
 import { asNightshiftError, NightshiftError } from '../../../model/errors.ts'
 import type { FileRef } from '../../../model/files.ts'
-import type { JobView } from '../../../model/job.ts'
+import type { AbortAfter, JobView } from '../../../model/job.ts'
 import { newJobId } from '../../../model/ids.ts'
 import { sha256Of } from '../../../fs/file-hash.ts'
 import { UNATTENDED } from '../../../sdk/frontend.ts'
@@ -27,6 +27,8 @@ import { checkRows } from '../../../model/coverage.ts'
 import { COMPARISON_SETTINGS, unmatchedChecksError } from '../../../model/job-comparison.ts'
 import { WarningFilter } from '../../../sdk/client/warning-filter.ts'
 import { pick } from '../../../util/pick.ts'
+import { jobEnded } from '../../../model/states.ts'
+import { HALTED } from '../halt.ts'
 
 /** Commands per slot that run alone first, to measure how long one takes. */
 const TRIALS_PER_SLOT = 2
@@ -100,7 +102,7 @@ export class ChunkJobs<C extends FilledCommand> {
     unchanged: ReadonlyMap<string, PlannedTask<C>>
   ): Promise<void> {
     const session = this.#session
-    const stop = (): void => session.stop()
+    const stop = (): void => (this.#isDraining() ? void this.#abort('runs') : session.stop())
     session.events.drain?.addEventListener('abort', stop)
     try {
       for (const job of earlier) await this.#adopt(job, unchanged)
@@ -110,7 +112,7 @@ export class ChunkJobs<C extends FilledCommand> {
       await this.#runAll(left)
       if (this.#unmatched?.length && session.counts.succeeded > 0) throw unmatchedChecksError(this.#unmatched)
     } catch (error) {
-      if (session.signal.aborted) await this.#abort()
+      if (session.signal.aborted) await this.#abort(this.#isHalted() ? 'checks' : 'results')
       else session.stop(error)
       throw error
     } finally {
@@ -119,15 +121,34 @@ export class ChunkJobs<C extends FilledCommand> {
     }
   }
 
-  async #abort(): Promise<void> {
-    for (const id of this.#running)
-      await this.#following
-        .connect()
-        .then(async client => await client.jobs.abort(id))
-        .catch((error: unknown) => {
-          if (['NS_E_JOB_STATE', 'NS_E_JOB_UNKNOWN'].includes(asNightshiftError(error).code)) return
-          this.#session.context.notices.line(`job ${id} may still run: "nightshift job abort ${id}" ends it`)
-        })
+  #isHalted(): boolean {
+    const { signal, events } = this.#session
+    return signal.reason === HALTED || events.drain?.reason === HALTED
+  }
+
+  /** True after `--halt soon`. With one at a time, a running command has begun after the one that halted the run. */
+  #isDraining(): boolean {
+    return this.#session.events.drain?.reason === HALTED && this.#request.jobs !== 1
+  }
+
+  async #abort(after: AbortAfter): Promise<void> {
+    const { context, events } = this.#session
+    for (const id of this.#running) {
+      try {
+        const job = await (await this.#following.connect()).jobs.abort(id, after)
+        if (after !== 'checks' || !allowsUntrustedWorkers(job.verification)) continue
+        this.#reportChecks(job)
+        if (!jobEnded(job.state)) events.onNotice?.(`job ${id} ends when its finished runs are checked and paid`)
+      } catch (error) {
+        if (['NS_E_JOB_STATE', 'NS_E_JOB_UNKNOWN'].includes(asNightshiftError(error).code)) continue
+        context.notices.line(`job ${id} may still run: "nightshift job abort ${id}" ends it`)
+      }
+    }
+  }
+
+  #reportChecks({ verification, chunks }: JobView): void {
+    for (const [label, text] of checkRows(verification, chunks.done))
+      this.#session.events.onNotice?.(`${label}: ${text}`)
   }
 
   async #provideImage(): Promise<void> {
@@ -207,6 +228,7 @@ export class ChunkJobs<C extends FilledCommand> {
     name: string,
     onBegin?: () => void
   ): Promise<void> {
+    if (this.#isDraining()) return
     const chunks = batchIntoChunks(
       tasks.map(task => isolatedCommand(task, this.#session.context.list)),
       countFor
@@ -223,11 +245,13 @@ export class ChunkJobs<C extends FilledCommand> {
     this.#running.add(job.job)
     this.#session.context.journal.noteJob(job)
     await this.#submit(job, name, chunks)
+    if (this.#isDraining()) await this.#abort('runs')
     await this.#loseRest(await this.#follow(job, groups, onBegin), groups)
   }
 
   /** Fails the commands for which an ended job has no result. */
   async #loseRest(end: JobView, groups: Groups<C>): Promise<void> {
+    if (this.#isDraining()) return
     for (const [chunk, group] of groups.entries()) {
       let why: string | undefined
       for (const task of group.filter(task => !this.#session.hasResult(task)))
@@ -305,7 +329,7 @@ export class ChunkJobs<C extends FilledCommand> {
     await logs
     if (allowsUntrustedWorkers(end.verification)) {
       for (const text of warnings.remaining(end)) events.onNotice?.(text)
-      for (const [label, text] of checkRows(end.verification, end.chunks.done)) events.onNotice?.(`${label}: ${text}`)
+      this.#reportChecks(end)
     }
     const { unmatchedChecks = [] } = end.verification
     if (end.chunks.done > 0) this.#unmatched = unmatchedChecks.filter(glob => this.#unmatched?.includes(glob) !== false)

@@ -29,6 +29,7 @@ import { blocksOf } from '../job-images.ts'
 import { listedOutputs } from './output-list.ts'
 import { expireOldUploads, revokeContentAccess, isAwaitedUpload, isOverdue, markUploadsUsed } from './user-content.ts'
 import { hasResults } from '../../kept-results.ts'
+import { filesOfClaim } from '../../billing/back-pay.ts'
 
 const DELETE_BATCH = 256
 
@@ -344,6 +345,7 @@ async function addContentInUse(io: CoordinatorIo, used: HashSet): Promise<void> 
   for await (const { files } of BLOCKS.values(store)) for (const { sha256 } of files) used.add(sha256)
   for await (const [key, files] of OUTPUTS.entries(store))
     if (state.jobs.has(key.split('/')[0] ?? '')) for (const { sha256 } of files) used.add(sha256)
+  for (const claim of state.claims.values()) for (const { sha256 } of filesOfClaim(claim)) used.add(sha256)
   const addImage = (image: Image): void => {
     for (const { sha256 } of imageParts(image)) used.add(sha256)
   }

@@ -15,6 +15,7 @@ import { drawByHost } from './hosts.ts'
 import { hostsAreMissing } from './missing-hosts.ts'
 import { mayCheck } from './verifiers.ts'
 import { verifierTimeoutFor } from './turn-facts.ts'
+import { startsNoRun } from '../../scheduling/work-left.ts'
 
 // Unpaid workers can deadlock on each other's checks. So each offers one run beyond its credit limit. The coordinator
 // spends these on one chunk at a time: any worker can be drawn for it, and its pay frees them for the next.
@@ -29,7 +30,9 @@ interface Waiting {
  * @param jobs running or stalled jobs
  */
 export function leaseExtraRun(turn: Turn, jobs: readonly Job[]): void {
-  const waiting = jobs.filter(job => !hostsAreMissing(job) && mayNeedExtraRuns(turn, job) && hasFunds(turn, job))
+  const waiting = jobs.filter(
+    job => !hostsAreMissing(job) && !startsNoRun(job) && mayNeedExtraRuns(turn, job) && hasFunds(turn, job)
+  )
   if (waiting.length === 0) return
   const moving = jobs.filter(job => job.record.state === 'RUNNING' || waiting.includes(job))
   const { job, chunk } = withExtraRuns(turn, moving) ?? oldestStuck(turn, waiting) ?? {}

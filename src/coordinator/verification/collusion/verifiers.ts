@@ -15,6 +15,7 @@ import { mayBegin } from './unproven-workers.ts'
 import { isProven } from '../trust.ts'
 import { CHUNK_TIMES, factsOf, hasRunsLeft, verifierTimeoutFor, worksElsewhere, type DrawPool } from './turn-facts.ts'
 import { isLargePool, poolFact } from '../../scheduling/pool-scans.ts'
+import { startsNoRun } from '../../scheduling/work-left.ts'
 
 /**
  * Proven participants that act as verifiers. Only trusted ones qualify until half the hosts are proven: a fast
@@ -76,6 +77,7 @@ function provenOfClass(turn: Turn, job: Job, chunk: Chunk, proven: () => readonl
 
 /** False while an untrusted worker may not verify this chunk. See `fairDrawsOf` and missing-hosts.ts. */
 export function mayCheck(turn: Turn, job: Job, chunk: Chunk, worker: WorkerView): boolean {
+  if (startsNoRun(job)) return false
   if (!mayCollude(turn, job, worker.peer)) return true
   if (hostsAreMissing(job) && openAttempts(chunk).length > 0) return false
   const isFair = !isAdaptive(job) || (hasRunsLeft(turn, job, worker) && factsOf(turn, job).isFairDraw(chunk))

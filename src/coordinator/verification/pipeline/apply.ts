@@ -44,7 +44,7 @@ import { noteCheckedFiles } from './unchecked.ts'
 import { creditWorker } from './passes.ts'
 import { noteRunnable } from './exclusions.ts'
 import { ignoresFiles } from '../../../model/job-comparison.ts'
-import { countStored, dequeue, setLate, setRisk } from '../../job-counts.ts'
+import { countStored, dequeue, setByVolunteers, setLate, setRisk } from '../../job-counts.ts'
 
 type PlanOf<K extends Plan['kind']> = Extract<Plan, { kind: K }>
 
@@ -244,6 +244,8 @@ function finalizeChunk(turn: Turn, job: Job, chunk: Chunk): void {
     })
   countCoverage(job, chunk)
   noteCheckedFiles(job, files)
+  const { self, ownMachines } = turn.state
+  setByVolunteers(job, chunk, !winners.some(({ worker }) => worker === self || ownMachines.has(worker)))
   noteRunnable(turn, job, chunk)
   setPay(turn, job, chunk)
   for (const attempt of winners) creditWorker(turn, { job, chunk, attempt })

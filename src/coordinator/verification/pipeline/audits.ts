@@ -89,8 +89,9 @@ export function closeBatches(turn: Turn, job: Job): void {
     const batch = job.live.openBatches.get(worker)
     if (batch === undefined) continue
     const { since, members } = batch
+    const hasNoMore = pendingChunks(job) === 0 || job.record.stopping !== undefined
     const isLeaving = turn.state.workers.get(worker)?.draining === true
-    const isLast = isAtRest || isLeaving || (pendingChunks(job) === 0 && !worksOn(turn, job, worker))
+    const isLast = isAtRest || isLeaving || (hasNoMore && !worksOn(turn, job, worker))
     if (members.size < BATCH_SIZE && turn.now - since < BATCH_MS && !isLast) continue
     job.live.openBatches.delete(worker)
     // audits in one numeric class say nothing of results in another, which may be one that no other worker has

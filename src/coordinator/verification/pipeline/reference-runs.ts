@@ -31,7 +31,7 @@ import { askForReveals } from './reveal-requests.ts'
 import { lacksChecks } from '../collusion/votes.ts'
 import { isAuthoritative } from '../attempt-policy.ts'
 import { scansPool, isLargePool } from '../../scheduling/pool-scans.ts'
-import { isJobPaused } from '../../scheduling/work-left.ts'
+import { isJobPaused, startsNoRun } from '../../scheduling/work-left.ts'
 import { hasOwnChecker } from './checker-verdicts.ts'
 import { machineTraits } from '../machine-traits.ts'
 import { countExecution, takeFreshChunk } from '../../job-counts.ts'
@@ -162,6 +162,7 @@ export function startReferenceRun(turn: Turn, job: Job, chunk: Chunk): void {
   const { state, now } = turn
   if (
     !mayRunReference(state, job) ||
+    startsNoRun(job) ||
     (isJobPaused(job) && chunk.state === 'PENDING') ||
     !isComparable(chunk, coordinatorClass(state, job)) ||
     (openAttempts(chunk).some(({ worker }) => worker === state.self) && !isRepeatDue(state, job, chunk))
@@ -186,7 +187,7 @@ export function startReferenceRun(turn: Turn, job: Job, chunk: Chunk): void {
   chunk.attempts = [...chunk.attempts, attempt]
   const id = idOf({ job, chunk, attempt })
   state.referenceRuns.add(attemptKey(id))
-  countExecution(job, true)
+  countExecution(job, 'coordinator')
   requeue(turn, job, chunk)
   turn.effect({ kind: 'run-reference', attempt: id, ...(delayMs > 0 ? { delayMs } : {}) })
 }

@@ -47,6 +47,7 @@ import { noteDifference, noteKilledCommand } from './exclusions.ts'
 import { tellRestrictions } from '../restrictions.ts'
 import { type Excuse, EXCUSES, wasKilled } from './honest-differences.ts'
 import { tallyOf } from '../tallies.ts'
+import { recordClaim } from '../../billing/back-pay.ts'
 
 /** Rejects a result that differs from the accepted one, with evidence, and strikes its worker if at fault. */
 export function rejectWrongResult(
@@ -55,6 +56,9 @@ export function rejectWrongResult(
   accepted: string,
   fault: Blame
 ): void {
+  const wasCompared =
+    !hasOwnChecker(found.job) && verdictAbout(found.job, found.chunk, found.attempt, accepted) !== undefined
+  if (fault !== 'worker' && fault !== 'killed' && wasCompared) recordClaim(turn, found, accepted)
   if (fault === 'nondeterminism') return endAttempt(turn, found, 'RECALLED', UNVERIFIABLE)
   const excuse = EXCUSES.find(one => one === fault)
   // the list of its files goes with the attempt

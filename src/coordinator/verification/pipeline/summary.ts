@@ -11,6 +11,7 @@ import { runsCommands } from '../../../model/command-results.ts'
 import { counted, shortPeer } from '../../../model/labels.ts'
 import { jobEnded } from '../../../model/states.ts'
 import { isBanned } from '../../../verification/worker-reputation.ts'
+import { claimsOf } from '../../billing/back-pay.ts'
 
 /** True for a job with results of a non-deterministic app, declared or detected. No audit says anything about those. */
 export function hasUnverifiableResults({ nondeterministic, spec }: JobRecord): boolean {
@@ -32,6 +33,7 @@ export function verificationWarnings(state: CoordinatorState, job: Job, now: num
     record.ignoresMetadata === true ? IGNORES_METADATA : undefined,
     ...uncheckedWarnings(record),
     differenceAdvice(record),
+    backPayAdvice(state, job),
     ...(record.struck ?? []).map(({ worker, text }) => `${text}${banNotice(state, job, worker, now)}`),
     ...excluded,
     earlierExclusions(state, job, now),
@@ -41,6 +43,17 @@ export function verificationWarnings(state: CoordinatorState, job: Job, now: num
 
 const IGNORES_METADATA =
   'two runs of a chunk differ in times or compression only, so results are compared by their exact content'
+
+/** It proposes no rule, since a forger could have chosen the difference. */
+function backPayAdvice(state: CoordinatorState, job: Job): string | undefined {
+  const { record } = job
+  const unpaid = jobEnded(record.state) ? claimsOf(state, job).length : 0
+  if (unpaid === 0) return undefined
+  return (
+    `${counted(unpaid, 'run')} of volunteers differed and went unpaid. If the difference is harmless, ` +
+    `"nightshift job update ${record.id}" with a comparison rule that accepts it pays them`
+  )
+}
 
 function banNotice(state: CoordinatorState, job: Job, worker: string, now: number): string {
   return isBanned(reputationOf(state, worker), now, accuserIn(state, job)) ? '. It is banned' : ''
