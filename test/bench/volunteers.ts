@@ -7,6 +7,7 @@ import { builtRelease, exec, RELEASES, ROOT } from '../upgrade/releases.ts'
 import type { Comparison } from '../../src/model/comparison.ts'
 import { UserMachines } from '../support/user-machines.ts'
 import { VolunteerPool } from '../support/volunteers.ts'
+import { benchLongTasks } from './long-tasks.ts'
 
 const SEEDS = '--partitioner lines --param partitioner.count=1 --input seeds.txt'
 const LAST_RELEASE = RELEASES.at(-1)?.commit ?? ''
@@ -14,7 +15,7 @@ const ROUNDS = 5
 const COMPARATOR = 'dist/engines/programs/compare.js'
 const NUMPY = ['/usr/bin/python3', join(ROOT, 'test/bench/compare.py')]
 
-/** `npm run bench volunteers [pool|release|compare] [CHUNKS]` */
+/** `npm run bench volunteers [pool|release|compare|long] [CHUNKS]` */
 export async function benchVolunteers([part, chunks = '400']: readonly string[]): Promise<void> {
   buildWhenChanged()
   if (part === undefined || part === 'pool') {
@@ -32,6 +33,7 @@ export async function benchVolunteers([part, chunks = '400']: readonly string[])
       chunks,
       async pool => await report('last release, first job', pool)
     )
+  if (part === 'long') await benchLongTasks()
   if (part === undefined || part === 'compare')
     for (const name of ['array.npy', 'table.csv'])
       for (const megabytes of [25, 100]) await timeComparison(name, megabytes)

@@ -1,6 +1,7 @@
 import { chmod, cp, mkdir, writeFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
-import { exec, mainOf, ROOT } from '../upgrade/releases.ts'
+import { builtRelease, exec, mainOf, ROOT } from '../upgrade/releases.ts'
+import { archiveOf, busyboxLayer, makeImage } from '../containers/support/image.ts'
 import { until } from './command.ts'
 import { APP_DIR } from '../../src/runtime/task-layout.ts'
 import type { CoordinatorAccount } from '../../src/worker/reports.ts'
@@ -87,7 +88,19 @@ export class VolunteerPool {
     await writeFile(join(dir, 'bwrap'), bubblewrapWrapper(dir, kind), { mode: 0o755 })
   }
 
-  async add(kinds: readonly CpuKind[]): Promise<void> {
+  /** Installs a release where the machines can read it, and returns the directory of its command. */
+  async #installRelease(commit: string): Promise<string> {
+    const [release, copy] = [await builtRelease(commit), this.machines.path('..', commit)]
+    await mkdir(join(copy, 'bin'), { recursive: true })
+    const script = `cp -a ${release}/dist ${release}/package.json .; chmod +x dist/cli/main.js
+      ln -s ../program/node_modules; ln -s ../dist/cli/main.js bin/nightshift`
+    await exec('sh', ['-ec', script], { cwd: copy })
+    return join(copy, 'bin')
+  }
+
+  /** @param release the commit of an earlier release that their workers run */
+  async add(kinds: readonly CpuKind[], release?: string): Promise<void> {
+    const path = release === undefined ? '$PATH' : `${await this.#installRelease(release)}:$PATH`
     for (const kind of kinds) {
       const on = `host${this.names.length + 1}` as const
       this.names.push(on)
@@ -100,8 +113,9 @@ export class VolunteerPool {
       await writeFile(join(dir, 'lscpu'), lscpu, { mode: 0o755 })
       // the default profile would pause under the load of the others
       await this.machines.output(
-        `nightshift config set profile always nice 0
-        PATH=${dir}:$PATH nightshift lend ${this.#invitation} --containers-of-others --name ${on}`,
+        `PATH=${dir}:${path}
+        nightshift config set profile always nice 0
+        nightshift lend ${this.#invitation} --containers-of-others --name ${on}`,
         { on }
       )
     }
@@ -124,10 +138,25 @@ export class VolunteerPool {
       rm -f ${name}.tar`)
   }
 
+  /** Gives the lab the image `localhost/box:1`, which has only BusyBox. */
+  async importBusybox(): Promise<void> {
+    const archive = await archiveOf(makeImage([await busyboxLayer()]), 'localhost/box:1')
+    await writeFile(this.machines.path('box.tar'), archive, { mode: 0o644 })
+    await this.machines.output('nightshift image import box.tar --name localhost/box:1')
+  }
+
+  /** Writes an app that runs a shell script in that image. */
+  async writeApp(name: string, script: string): Promise<void> {
+    const platform = { platform: 'docker', platform_config: { container: 'localhost/box:1' } }
+    await this.machines.output(`mkdir -p ${name}/app
+      echo '${JSON.stringify({ name, version: '1.0', entrypoint: 'main.sh', ...platform })}' >${name}/manifest.json
+      cat >${name}/app/main.sh <<'END'\n${script}\nEND`)
+  }
+
   /** Runs an installed app to its end. */
-  async run(app: string, options: string): Promise<JobView> {
+  async run(app: string, options: string, timeoutS = 900): Promise<JobView> {
     const output = await this.machines.output(`rm -rf out
-      NIGHTSHIFT_TRUSTED_FOLDERS=$PWD/${app} nightshift job run --app ./${app} ${options} --out out --timeout 900 --output json`)
+      NIGHTSHIFT_TRUSTED_FOLDERS=$PWD/${app} nightshift job run --app ./${app} ${options} --out out --timeout ${timeoutS} --output json`)
     return await this.json(`job describe ${(JSON.parse(output) as JobView).id}`)
   }
 }
