@@ -23,7 +23,7 @@ import { recordLeaseExpiry, recordLeaseDecline } from './lease-backoff.ts'
 import { isLargePool } from './pool-scans.ts'
 import { workerPolicy } from '../worker-policy.ts'
 import { isAuthoritative } from '../verification/attempt-policy.ts'
-import { askForReveals } from '../verification/pipeline/reveal-requests.ts'
+import { askForReveals, reviewHeldCommitments } from '../verification/pipeline/reveal-requests.ts'
 import { excuseAbsence, isAbsent, lastSeenAt, mayStayOvernight, patienceMs } from './absence.ts'
 import { adopt, findLapsed } from './adoption.ts'
 import { estimatedMs } from './estimates.ts'
@@ -265,6 +265,7 @@ export function expireAttempts(turn: Turn, job: Job): void {
       giveUpIfFatal(turn, job, chunk)
       failExhaustedChunk(turn, job, chunk, 'LEASE_EXPIRED')
     }
+    reviewHeldCommitments(turn, job, chunk)
   }
 }
 

@@ -113,6 +113,14 @@ export function askForReveals(turn: Turn, job: Job, chunk: Chunk): void {
   }
 }
 
+/** A check waits for the newcomers' results before it joins its batch. One of those runs may have ended without any. */
+export function reviewHeldCommitments(turn: Turn, job: Job, chunk: Chunk): void {
+  if (chunk.state !== 'ACTIVE' || chunk.quorum === 1) return
+  const isHeld = ({ worker, epoch, reveal }: CommittedAttempt): boolean =>
+    reveal.askedAt === undefined && job.live.openBatches.get(worker)?.members.get(chunk.index) !== epoch
+  if (attemptsIn(chunk, 'COMMITTED').some(isHeld)) askForReveals(turn, job, chunk)
+}
+
 /** True for an established worker's result that no other run is meant to check. */
 function joinsBatch(turn: Turn, { job, chunk, attempt }: AttemptContext): boolean {
   const mayJoin =
