@@ -8,7 +8,7 @@ import { Limiter } from '../../util/limits/limiter.ts'
 import { ignoreMissing } from '../../util/fallible.ts'
 import { fsyncDirectory } from '../../fs/replace-file.ts'
 import { syncFileSystems } from '../../fs/sync.ts'
-import { isIntact, seal } from '../images/seal.ts'
+import { matchesSeal, seal } from '../images/seal.ts'
 import { checkImageEntryCount, ImageTree } from '../images/image-tree.ts'
 import { withImageMemoryBudget } from '../images/memory-budget.ts'
 import { hasLayer, type ImageUser, readLayer, unpackLayer } from '../images/unpack-layer.ts'
@@ -87,7 +87,7 @@ export class DirectoryImageStore implements ImageStore {
   }
 
   async isDamaged(key: string): Promise<boolean> {
-    return this.#index.has(key) && !(await isIntact(join(this.#images, key)))
+    return this.#index.has(key) && !(await matchesSeal(join(this.#images, key)))
   }
 
   async load(image: Image, content: ImageContent, signal: AbortSignal): Promise<void> {
@@ -127,7 +127,7 @@ export class DirectoryImageStore implements ImageStore {
   async #isLayerIntact(dir: string, signal: AbortSignal): Promise<boolean> {
     // it has no seal until then
     while (this.#unpacking.has(dir)) await this.#unpacking.get(dir)
-    return await isIntact(dir, signal)
+    return await matchesSeal(dir, signal)
   }
 
   /**

@@ -18,7 +18,7 @@ export async function seal(dir: string, signal?: AbortSignal): Promise<void> {
 }
 
 /** Reads the whole directory. False if it has changed since it was sealed, or has no seal. */
-export async function isIntact(dir: string, signal?: AbortSignal): Promise<boolean> {
+export async function matchesSeal(dir: string, signal?: AbortSignal): Promise<boolean> {
   try {
     return (await readFile(join(dir, SEAL), 'utf8')) === (await digestOfDirectory(dir, signal, SEAL))
   } catch (error) {

@@ -1,5 +1,5 @@
 import { Buffer } from '#buffer'
-import { uptimeMs } from '#runner-host'
+import { runnerUptimeMs } from '#runner-host'
 import type { Channel } from './channel.ts'
 import { FRAME, FRAME_MAX, type RunnerLimits } from './messages.ts'
 import type { Files, RunnerResults } from './results.ts'
@@ -43,7 +43,7 @@ export class CheckpointSender {
   readonly #channel: Channel
   readonly #limits: RunnerLimits
   readonly #collect: (limits: RunnerLimits) => RunnerResults
-  readonly #startMs = uptimeMs()
+  readonly #startMs = runnerUptimeMs()
   #spentMs = 0
   #lastMs = 0
 
@@ -56,10 +56,10 @@ export class CheckpointSender {
 
   /** Call after a file was closed or renamed. One copy may exceed the share, so that a rename can follow a close. */
   onChange(): void {
-    const startMs = uptimeMs()
+    const startMs = runnerUptimeMs()
     if (this.#spentMs - this.#lastMs > MAX_COPY_SHARE * (startMs - this.#startMs)) return
     this.send()
-    this.#lastMs = uptimeMs() - startMs
+    this.#lastMs = runnerUptimeMs() - startMs
     this.#spentMs += this.#lastMs
   }
 

@@ -48,7 +48,7 @@ export function writeToHost(bytes: Uint8Array): void {
   if (bytes.byteLength > 0) post({ bytes: new Uint8Array(bytes) })
 }
 
-export function uptimeMs(): number {
+export function runnerUptimeMs(): number {
   return performance.now()
 }
 

@@ -32,7 +32,7 @@ export function writeToHost(bytes: Uint8Array): void {
 }
 
 /** Milliseconds since the runner started. */
-export function uptimeMs(): number {
+export function runnerUptimeMs(): number {
   return process.uptime() * 1000
 }
 

@@ -1,7 +1,7 @@
 import { chmod, mkdir, rm, stat, symlink, utimes, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import { isIntact, seal } from '../../../src/runtime/images/seal.ts'
+import { matchesSeal, seal } from '../../../src/runtime/images/seal.ts'
 import { folder } from '../../support/folder.ts'
 
 const DAMAGE: Record<string, (dir: string) => Promise<unknown>> = {
@@ -26,7 +26,7 @@ it.for(Object.keys(DAMAGE))('finds %s', async name => {
   const dir = await folder({ 'a/small': 'text', large: `${'x'.repeat(2_000_000)}y` })
   await symlink('/nowhere', join(dir, 'link'))
   await seal(dir)
-  expect(await isIntact(dir)).toBe(true)
+  expect(await matchesSeal(dir)).toBe(true)
   await DAMAGE[name]?.(dir)
-  expect(await isIntact(dir)).toBe(false)
+  expect(await matchesSeal(dir)).toBe(false)
 })
