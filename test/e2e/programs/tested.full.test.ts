@@ -52,7 +52,8 @@ describe.runIf(hasNetworks && process.arch === 'x64')("other people's programs, 
   it.for(TESTED_PROGRAMS.filter(({ name }) => ['gromacs', 'iqtree', 'ngspice'].includes(name)))(
     '$name gets one complete line from a job that was not tested',
     LONG,
-    async program => await expectRightChecks(lab, program)
+    // four short chunks may be done before the last volunteer has the image
+    async program => await expectRightChecks(lab, { ...program, hasFewChunks: true })
   )
 
   it('delivers no value that a forger has changed within the default tolerance', LONG, async () => {
