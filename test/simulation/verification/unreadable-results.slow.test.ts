@@ -72,7 +72,7 @@ it('a worker that evades audits through an unreadable result loses its passes', 
   const passes = (): number =>
     passesOf(net.coordinator.reputations.get('liar') ?? newWorkerReputation('liar'), job.appClass, net.now)
   net.quiet(40_000)
-  expect([job.live.batches.size, passes()]).toEqual([1, 20])
+  expect([job.live.batches.size, passes()]).toEqual([2, 20])
   net.quiet(20_000)
   expect([job.live.batches.size, passes()]).toEqual([0, 0])
   expect(net.coordinator.reputations.get('host one')?.strikes).toHaveLength(1)

@@ -38,7 +38,8 @@ function steer(coordinator: SimulatedCoordinator, dice: Prng): void {
   if (kind === 'reuse') reuse(coordinator, job, dice)
   else if (kind === 'update' || kind === 'retry')
     send(coordinator, { kind, jobId, update: updateOf(coordinator, job, dice) })
-  else if (kind === 'abort') send(coordinator, { kind, jobId, after: dice.pick([undefined, ...ABORT_AFTER]) })
+  else if (kind === 'abort')
+    send(coordinator, { kind, jobId, after: dice.chance(0.25) ? undefined : dice.pick(ABORT_AFTER) })
   else send(coordinator, { kind, jobId })
 }
 
