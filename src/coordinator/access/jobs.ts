@@ -189,14 +189,16 @@ export class JobAccess {
 
   /** When the job entered each state, in milliseconds. For a retried job, only the current state is known. */
   entered(id: string): Readonly<Partial<Record<JobState, number>>> {
-    const { state, stateSince, times } = this.#find(id).record
-    const entered: Partial<Record<JobState, number>> = { [state]: stateSince }
+    const { state, stateSince, times, endedAt } = this.#find(id).record
+    // the end is a date, which can differ from the steady clock of the other times
+    const latest = jobEnded(state) ? (endedAt ?? stateSince) : stateSince
+    const entered: Partial<Record<JobState, number>> = { [state]: latest }
     if ((times.FAILED ?? times.CANCELLED ?? times.COMPLETED) !== undefined) return entered
     let at = stateSince
     for (const stage of STAGES) {
       if (stage.every(name => name !== state && times[name] === undefined)) continue
       at -= stage.reduce((sum, name) => sum + (times[name] ?? 0), 0)
-      entered[stage[0]] = at
+      entered[stage[0]] = Math.min(at, latest)
     }
     return entered
   }
