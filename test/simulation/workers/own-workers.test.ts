@@ -260,7 +260,7 @@ describe('own workers', () => {
       const commit = event.kind === 'message' ? event.message.commit : undefined
       if (commit !== undefined && 'peer' in event && event.peer === 'thief') return void withheld.push(event)
       // It finishes at the same time as the speculative copy.
-      if (commit?.attempt?.epoch === 2) withheld.splice(0).forEach(handle)
+      if (commit?.attempt?.chunk === 0 && commit.attempt.epoch === 2) withheld.splice(0).forEach(handle)
       handle(event)
     }
     net.submit(simulatedJob(ID, config, 0n, { determinism: 'fuzzy', comparator: 'like.wasm' }), 10)

@@ -66,8 +66,8 @@ describe("a worker's offer", () => {
     expect(sees({ speed: 1200, bandwidth: 5_500_000 })).toEqual([])
     expect(sees({ bandwidth: 8_000_000 })).toMatchObject([{ bandwidth: 8_000_000 }])
     expect(sees({ hardware: { ...HARDWARE, diskFreeMiB: 9500, memoryAvailableMiB: 1 } })).toEqual([])
-    expect(sees({ hardware: { ...HARDWARE, diskFreeMiB: 300 } })).toMatchObject([{ diskMiB: 300 }])
-    expect(sees({ hardware: { ...HARDWARE, diskFreeMiB: 250 } })).toEqual([])
+    expect(sees({ hardware: { ...HARDWARE, diskFreeMiB: 310 } })).toMatchObject([{ diskMiB: 310 }])
+    expect(sees({ hardware: { ...HARDWARE, diskFreeMiB: 260 } })).toEqual([])
     expect(sees({ hardware: { ...HARDWARE, diskFreeMiB: 100 } })).toMatchObject([{ diskMiB: 100 }])
   })
 
