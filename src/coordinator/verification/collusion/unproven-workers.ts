@@ -54,7 +54,7 @@ export function countBegun(turn: Turn, job: Job, chunk: Chunk, worker: WorkerVie
 }
 
 /** Share of the chunks so far that unproven workers may always begin, so that a long job goes on proving them. */
-const RUNNING_SHARE = 0.2
+export const RUNNING_SHARE = 0.2
 
 /** True if half the hosts are proven and unproven workers have used their share. */
 export function isUnprovenShareUsed(turn: Turn, job: Job, proven: readonly WorkerView[]): boolean {

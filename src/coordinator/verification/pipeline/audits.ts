@@ -312,10 +312,16 @@ function drawAll(members: readonly Member[]): readonly Member[] {
 
 /**
  * Audits the whole batch when an audit is abandoned: it might have found fraud, and each replacement could stall too.
+ * The same holds for the worker's batches that have no audit of their own.
  */
 export function auditWholeBatch(job: Job, { commitment }: Attempt): void {
   const batch = job.live.batches.get(commitment?.batch?.id ?? '')
-  if (batch !== undefined && commitment?.auditBy !== undefined) drawAll(membersOf(job, batch.members))
+  if (batch === undefined || commitment?.auditBy === undefined) return
+  for (const other of job.live.batches.values()) {
+    if (other !== batch && (other.worker !== batch.worker || !other.isExempt)) continue
+    drawAll(membersOf(job, other.members))
+    other.dirty = true
+  }
 }
 
 /** Replaces audits that ended without a verdict with the next member in draw order. */
