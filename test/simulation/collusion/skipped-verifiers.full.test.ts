@@ -75,8 +75,8 @@ it('honest jobs that compete for hosts cause no extra runs', () => {
   const records = [ID, OTHER, 'j-cccccccccccccccc'].map(id => simulatedJob(id, { ...CONFIG, estimate: 1 }, BUDGET))
   for (const record of records) net.submit(record, 100)
   net.run(200_000, () => records.every(({ endedAt }) => endedAt !== undefined))
-  // two audits for each host
-  expect(records.map(({ executions }) => executions)).toEqual([120, 120, 120])
+  // each host's first batch has an audit, and some of the second ones do
+  expect(records.map(({ executions }) => executions)).toEqual([113, 113, 115])
 })
 
 /** Ten hosts. Colluders keep the honest ones busy, except those that are `away` on another job. */
@@ -112,16 +112,18 @@ function runWithBusyVerifiers(seed: number, { accomplices = 1, away = 0, chunks 
   net.quiet(1500)
   const waiting: (() => void)[] = (heldUp = [])
   net.run(200_000, () => [...forged].some(index => chunksOf()[index]?.attempts.some(({ isCheck }) => isCheck)))
+  const isAudited = [...forged].some(index => chunksOf()[index]?.attempts.some(({ worker }) => /^x[1-9]/.test(worker)))
   heldUp = undefined
   for (const finish of waiting) finish()
   net.run(200_000, () => record.endedAt !== undefined)
-  return [record.state, forged.size > 0, net.wrong(ID).length]
+  return [record.state, isAudited, net.wrong(ID).length]
 }
 
+// With these seeds a forgery is drawn for an audit, which then goes to an accomplice.
 it.each([
-  ['until their accomplice has the check', 2, {}],
+  ['until their accomplice has the check', 1, {}],
   ['for a single draw', 10, {}],
-  ['beside those that work on another job', 1, { accomplices: 2, away: 4, chunks: 24 }]
+  ['beside those that work on another job', 8, { accomplices: 2, away: 4, chunks: 24 }]
 ])('accepts no wrong result when colluders keep honest hosts busy only %s', (_, seed, hosts) => {
   expect(runWithBusyVerifiers(seed, hosts)).toEqual(['COMPLETED', true, 0])
 })

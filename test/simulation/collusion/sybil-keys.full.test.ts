@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import type { Chunk, Job } from '../../../src/coordinator/job-state.ts'
-import { UNPROVEN_SHARE } from '../../../src/verification/worker-reputation.ts'
+import { RUNNING_SHARE } from '../../../src/coordinator/verification/collusion/unproven-workers.ts'
 import { disconnectWorkers, proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import { attackUnprovenPool, throwawayKeys } from '../throwaway-keys.ts'
@@ -9,7 +9,7 @@ import { takeFreshChunk } from '../../../src/coordinator/job-counts.ts'
 it('single-use keys stay within the unproven share, including speculative copies', () => {
   const { record, tries } = throwawayKeys({ seed: 1, chunkCount: 40, hosts: 10, keysOfHost: 16 })
   expect(record.state).toBe('COMPLETED')
-  expect(tries).toBeLessThanOrEqual(UNPROVEN_SHARE * 40)
+  expect(tries).toBeLessThanOrEqual(RUNNING_SHARE * 40)
 })
 
 // Up to 1% of such forgeries may pass, so not every seed has none. These seeds fail without the extra checks.
@@ -51,7 +51,7 @@ function runWithReturnedChunks(provenCount: number) {
 }
 
 it('unproven workers start at most their share of returned chunks', () => {
-  expect(runWithReturnedChunks(5).strangers).toBeLessThanOrEqual(UNPROVEN_SHARE * 200)
+  expect(runWithReturnedChunks(5).strangers).toBeLessThanOrEqual(RUNNING_SHARE * 200)
 })
 
 it('an unproven pool reaches checks queued behind chunks that it may not start yet', () => {

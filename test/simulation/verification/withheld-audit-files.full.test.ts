@@ -123,7 +123,13 @@ it('an abort penalizes no host for a transfer delayed by a suspended coordinator
 })
 
 /** Wrong results accepted after 140 s. A proven attacker forges its first seven results, then every fifth. */
-function acceptedWrongResults(jobs: number, chunks: number, manifest: object, isHeld: IsHeld): readonly number[] {
+function acceptedWrongResults(
+  jobs: number,
+  chunks: number,
+  manifest: object,
+  isHeld: IsHeld,
+  seed = ''
+): readonly number[] {
   const net = new SimulatedNetwork(1, { unchecked: true })
   const lies = ({ ran }: SimulatedTask) => ran < 7 || ran % 5 === 0
   net.addWorker('liar', { taskMs: 4000, slots: jobs, lies, coalition: 'x', network: 'one' })
@@ -131,7 +137,7 @@ function acceptedWrongResults(jobs: number, chunks: number, manifest: object, is
   dropEvents(net, isHeld)
   const records = [...'abcdefgh'.slice(0, jobs)].map(letter => ({
     ...simulatedJob(`j-${letter.repeat(16)}`, { replicas: undefined }, 50_000_000_000n, manifest),
-    seed: letter
+    seed: letter + seed
   }))
   for (const record of records) {
     proveAll(net, record)
@@ -150,7 +156,8 @@ it('withholding audited files gets no wrong results into concurrent jobs', () =>
 })
 
 it('accepts no wrong results while the deciding reference run is slow', () => {
-  expect(acceptedWrongResults(1, 90, {}, isReferenceRun)).toEqual([])
+  // with this seed, the first audit goes to a volunteer, whose result differs
+  expect(acceptedWrongResults(1, 90, {}, isReferenceRun, '1')).toEqual([])
 })
 
 it('a verifier that disagrees and withholds its files blocks no batch of the audited worker', () => {

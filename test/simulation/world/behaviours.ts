@@ -251,7 +251,8 @@ const RIGGER: CoordinatorBehaviour = {
     if (draw === undefined) return [message]
     const places = draw.lots.map((_lot, place) => place)
     const others = places.filter(place => !draw.drawn.includes(place)).slice(0, draw.drawn.length)
-    if (dice.chance(0.5) && others.length === draw.drawn.length) return [{ draw: { ...draw, drawn: others } }]
+    if (dice.chance(0.5) && others.length === Math.max(1, draw.drawn.length))
+      return [{ draw: { ...draw, drawn: others } }]
     return [{ draw: { ...draw, lots: draw.lots.map(() => Uint8Array.from(Buffer.from(dice.hex(32), 'hex'))) } }]
   }
 }
