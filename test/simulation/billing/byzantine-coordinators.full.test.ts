@@ -21,9 +21,16 @@ function job(coordinator: string, chunks: number): PlannedJob {
 }
 
 /** Honest workers shared by an honest and a Byzantine coordinator. */
-function byzantineScenario(name: string): Scenario {
-  const behaviour = BYZANTINE_COORDINATORS.find(one => one.name === name)
-  if (behaviour === undefined) throw new Error(`there is no coordinator ${name}`)
+function byzantineScenario(name: string, sawDraws: Set<string>): Scenario {
+  const found = BYZANTINE_COORDINATORS.find(one => one.name === name)
+  if (found === undefined) throw new Error(`there is no coordinator ${name}`)
+  const behaviour: typeof found = {
+    ...found,
+    outgoing: (coordinator, worker, message) => {
+      if (message.draw !== undefined) sawDraws.add(worker)
+      return found.outgoing?.(coordinator, worker, message) ?? [message]
+    }
+  }
   return {
     faultsForMs: 15_000,
     tickMs: 250,
@@ -51,12 +58,15 @@ describe('honest workers', () => {
     'eventually refuse a %s and keep working for an honest coordinator',
     async name => {
       for (let seed = 1; seed <= SEEDS; seed++) {
+        const sawDraws = new Set<string>()
         const {
           violation,
           stats: { counts }
-        } = await runScenario(seed, () => byzantineScenario(name))
+        } = await runScenario(seed, () => byzantineScenario(name, sawDraws))
         expect(violation, `seed ${seed}`).toBeUndefined()
-        expect(counts.get(`honest worker refuses ${name}`), `seed ${seed}`).toBe(WORKERS)
+        // a worker that is proven only at the job's end gets no draw
+        const wronged = name === 'rigger' ? sawDraws.size : WORKERS
+        expect(counts.get(`honest worker refuses ${name}`), `seed ${seed}`).toBe(wronged)
         expect(counts.get('job COMPLETED')).toBe(1)
         expect([...counts.keys()].filter(what => what.startsWith('strike'))).toEqual([])
       }

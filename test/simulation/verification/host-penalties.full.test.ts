@@ -11,12 +11,12 @@ function pool() {
   /** Runs a job with a new key of the third host. Returns whether its results entered audit batches. */
   const isProvenIn = (app: string, lies: boolean): boolean => {
     const [key, id] = [`key${jobs}`, `j-${'abcdefgh'.charAt(jobs++).repeat(16)}`]
-    const isAlone = (chunk: number) => net.coordinator.jobs.get(id)?.chunks[chunk]?.quorum === 1
+    let isProven = false
+    const isAlone = (chunk: number) => isProven && net.coordinator.jobs.get(id)?.chunks[chunk]?.quorum === 1
     net.addWorker(key, { taskMs: 50, slots: 1, network: 'third', lies: ({ chunk }) => lies && isAlone(chunk) })
     net.quiet(500)
     const record = simulatedJob(id, { replicas: undefined }, 90_000_000_000n, { name: app })
     net.submit(record, 250)
-    let isProven = false
     net.run(600_000, ({ live: { openBatches }, record: { endedAt } }) => {
       isProven ||= openBatches.has(key)
       return endedAt !== undefined
