@@ -189,8 +189,8 @@ export class JobAccess {
 
   /** When the job entered each state, in milliseconds. For a retried job, only the current state is known. */
   entered(id: string): Readonly<Partial<Record<JobState, number>>> {
-    const { state, stateSince, times, endedAt } = this.#find(id).record
-    // the end is a date, which can differ from the steady clock of the other times
+    const { state, stateSince, times, createdAt, endedAt, spec } = this.#find(id).record
+    // the start and the end are dates, which can differ from the steady clock of the other times
     const latest = jobEnded(state) ? (endedAt ?? stateSince) : stateSince
     const entered: Partial<Record<JobState, number>> = { [state]: latest }
     if ((times.FAILED ?? times.CANCELLED ?? times.COMPLETED) !== undefined) return entered
@@ -198,9 +198,9 @@ export class JobAccess {
     for (const stage of STAGES) {
       if (stage.every(name => name !== state && times[name] === undefined)) continue
       at -= stage.reduce((sum, name) => sum + (times[name] ?? 0), 0)
-      entered[stage[0]] = Math.min(at, latest)
+      entered[stage[0]] = Math.max(createdAt, Math.min(at, latest))
     }
-    return entered
+    return spec.after === undefined ? { ...entered, SUBMITTED: createdAt } : entered
   }
 
   /** The jobs that wait for their predecessors. */
