@@ -1,4 +1,5 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import type { AttemptView } from '../../../src/coordinator/access/chunks.ts'
 import type { JobView } from '../../../src/model/job.ts'
 import type { CoordinatorAccount } from '../../../src/worker/reports.ts'
 import { BUSYBOX } from '../../containers/support/image.ts'
@@ -49,7 +50,11 @@ describe.runIf(process.getuid?.() === 0 && BUSYBOX !== undefined && process.arch
     // a run that ends while its recall is on the way is late too
     const late = (await accounts()).reduce((sum, account) => sum + (account?.reputation.late ?? NaN), 0)
     expect(late).toBeLessThan((await lastJob()).chunks.done)
-    expect(await accounts()).toMatchObject(pool.names.map(() => ({ lost: '0', exposure: '0' })))
+    expect(await accounts()).toMatchObject(pool.names.map(() => ({ exposure: '0' })))
+    const { tasks } = await pool.json<{ tasks: AttemptView[] }>(`job tasks ${(await lastJob()).id} --limit 500`)
+    expect(new Set(tasks.flatMap(({ usage, state }) => (usage === undefined ? [] : state)))).toEqual(
+      new Set(['SETTLED'])
+    )
   }, 600_000)
 
   it('finish their running commands with --halt soon', async () => {
