@@ -52,6 +52,7 @@ export const ERRORS: Readonly<Record<ErrorCode, Explanation>> = {
     'Test a fix with `app test DIR --chunk JOB/N`, then run `job retry JOB --app DIR`. Or retry with ' +
       '`--allow-partial`.'
   ],
+  NS_E_CHUNK_CONFLICT: ['An open job has other data under this key.', 'Use another key.'],
   NS_E_JOB_UNKNOWN: ['The job ID is unknown, ambiguous or shorter than three characters.', 'See `job list`.'],
   NS_E_JOB_STATE: ["The job's state does not allow this operation.", 'See `job describe`.'],
   NS_E_JOB_TIMEOUT: ['The job exceeded `--job-timeout`.', 'Run `job retry JOB --job-timeout SECONDS`.'],

@@ -51,6 +51,7 @@ import { trustedProxies } from './trusted-proxies.ts'
 import { tolerantInput, unknownFields } from './tolerant-input.ts'
 import { queueRequests } from './user-queues.ts'
 import { pageSettingsRoutes } from './routes/page.ts'
+import { openJobRoutes } from './routes/open-jobs.ts'
 
 declare module 'fastify' {
   interface FastifyRequest {
@@ -78,7 +79,7 @@ type Group = readonly [tag: string, ...((server: Routes, service: NodeService) =
 const COMPUTING: readonly Group[] = [
   // ByteNite clients also read the balance here.
   ['wallet', (server, service) => balanceRoute(server, service, '/wallet/balance')],
-  ['jobs', jobRoutes, jobDetailRoutes],
+  ['jobs', jobRoutes, jobDetailRoutes, openJobRoutes],
   ['data', dataRoutes],
   ['jobs', logRoutes],
   ['data', contentRoutes],

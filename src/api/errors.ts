@@ -12,6 +12,7 @@ const STATUS: Partial<Record<ErrorCode, number>> = {
   NS_E_FORBIDDEN: 403,
   NS_E_JOB_STATE: 400,
   NS_E_BLOCK_EXISTS: 409,
+  NS_E_CHUNK_CONFLICT: 409,
   NS_E_TOO_LARGE: 413,
   NS_E_TOO_OFTEN: 429,
   NS_E_INTERNAL: 500,

@@ -133,6 +133,7 @@ function jobLines(
   return present(
     `${file} holds: job ${statement.job}, ${statement.state}, signed by coordinator ${statement.coordinator}`,
     `  chunks      ${statement.decided} decided, ${statement.failed} failed, ${statement.chunks} in all; ` +
+      (statement.released === undefined ? '' : `${statement.released} more were consumed and released; `) +
       `${attestations} attestations hold`,
     apps.length > 1 &&
       '  apps        ' +

@@ -1,5 +1,3 @@
-import { failureFromWire, reasonFromWire } from '../protocol/codec.ts'
-import type { Failed, Message } from '../protocol/control.ts'
 import type { CoordinatorEvent } from './events.ts'
 import { attachedExtension } from './extension.ts'
 import { onChunkIngested, onSourceHashed } from './ingest.ts'
@@ -18,14 +16,12 @@ import { reclaimFunds } from './billing/agreements.ts'
 import { growHolds } from './billing/holds.ts'
 import { linkWorker, topUp } from './billing/funds.ts'
 import { limitUser } from './billing/monthly-limit.ts'
-import { resendOverdueReceipts, issueReceipts, ledgerIsBehind, onReceiptAck } from './billing/receipts.ts'
-import { settleDue, settleWorker } from './billing/settlement.ts'
-import { adoptReceipts, checkpointWhenDue, compareReceipts, onRejected, requestCheckpoint } from './billing/takeover.ts'
+import { issueReceipts, ledgerIsBehind } from './billing/receipts.ts'
+import { settleDue } from './billing/settlement.ts'
+import { adoptReceipts, checkpointWhenDue, requestCheckpoint } from './billing/takeover.ts'
 import { removeJob, collectGarbageIfDue } from './removal.ts'
-import { recordLoad } from './reports/machine-load.ts'
 import { continueJob } from './restore.ts'
-import { findAttempt } from './scheduling/attempts.ts'
-import { onBid, onNoBid, runAuction } from './scheduling/auction.ts'
+import { runAuction } from './scheduling/auction.ts'
 import { leaveSlowClasses } from './verification/collusion/class-changes.ts'
 import { leaseExtraRun } from './verification/collusion/extra-runs.ts'
 import { leaseChunks } from './scheduling/leases.ts'
@@ -37,17 +33,12 @@ import {
   dismiss,
   expireAttempts,
   extendLeaseDeadlines,
-  onDecline,
-  onHeartbeat,
-  onLeaseAck,
-  onResume,
   recallDelistedWorkers,
   recallOnTrustLoss
 } from './scheduling/live-leases.ts'
 import { reviewStalled } from './stalled.ts'
-import type { Job } from './job-state.ts'
+import { isJobRunning, type Job } from './job-state.ts'
 import type { CoordinatorState } from './state.ts'
-import { keepTaskLog } from './task-logs.ts'
 import type { Turn } from './turn.ts'
 import {
   auditBatches,
@@ -56,20 +47,15 @@ import {
   reviewWaitingChunks
 } from './verification/pipeline/apply.ts'
 import { onResultsHeld, prefetchFiles } from './verification/pipeline/awaited-files.ts'
-import { onTaskFailed } from './verification/pipeline/failures.ts'
 import { onPaidRead, readDoubtedChunks } from './verification/pipeline/paid-results.ts'
 import { onReferenceDone, startReferenceRuns } from './verification/pipeline/reference-runs.ts'
 import { onResultsChecked, startResultChecks } from './verification/pipeline/result-checks.ts'
-import { askForReveal, askForReveals, onCommit, sendRevealRequests } from './verification/pipeline/reveal-requests.ts'
-import { retryOverdueReveals, onReveal, onRevealComing, onRevealLost } from './verification/pipeline/reveals.ts'
-import { expireEphemeralWorkers, noteReturnedLease, onPeerDisconnected } from './ephemeral.ts'
-import { onOffer, onWorkerUp, setOwnMachine, setVouched } from './workers.ts'
+import { sendRevealRequests } from './verification/pipeline/reveal-requests.ts'
+import { retryOverdueReveals, onRevealComing, onRevealLost } from './verification/pipeline/reveals.ts'
+import { expireEphemeralWorkers, onPeerDisconnected } from './ephemeral.ts'
+import { onWorkerUp, setOwnMachine, setVouched } from './workers.ts'
 import { invalidatePoolFacts, startScan } from './scheduling/pool-scans.ts'
-import { CHECKPOINT_EXIT_CODE } from '../model/checkpoint.ts'
-import { reason } from '../model/reasons.ts'
-import { dropCheckpointsOf, onCheckpoint, onCheckpointFetched, onRollback } from './checkpoints.ts'
-import { savesCheckpoints } from './scheduling/absence.ts'
-import { adopt } from './scheduling/adoption.ts'
+import { dropCheckpointsOf, onCheckpointFetched } from './checkpoints.ts'
 import { controlJob } from './job-control.ts'
 import { releaseOldestResults } from './kept-results.ts'
 import { jobTimeoutRemedy } from './remedies.ts'
@@ -80,7 +66,9 @@ import { withdrawDistrustedResults } from './verification/distrust.ts'
 import { onJobWaits } from './passing-faults.ts'
 import { advanceClaims, onClaimChecked } from './billing/back-pay.ts'
 import { moveQueuedLeases } from './scheduling/queued-leases.ts'
-import { finishStop } from './job-stop.ts'
+import { advanceStop } from './job-stop.ts'
+import { appendChunks, consumeEvents, releaseConsumed, releaseForSpace } from './open-jobs.ts'
+import { handleWorkerMessage } from './worker-messages.ts'
 
 /**
  * Handles one event deterministically: all inputs come from the turn, and all outputs go into it. Throws only to
@@ -106,7 +94,7 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       onPeerDisconnected(turn, event.peer)
       break
     case 'message':
-      handleMessage(turn, event.peer, event.message)
+      handleWorkerMessage(turn, event.peer, event.message)
       break
 
     // job lifecycle
@@ -154,13 +142,25 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
     case 'update':
     case 'pause':
     case 'resume':
+    case 'close':
+    case 'finish':
       controlJob(turn, event)
+      break
+    case 'add':
+      appendChunks(turn, findJob(state, event.jobId), event.inputs)
+      break
+    case 'consume':
+      consumeEvents(turn, findJob(state, event.jobId), event.cursor)
+      break
+    case 'consumed-read':
+      releaseConsumed(turn, findJob(state, event.jobId), event)
       break
     case 'remove':
       removeJob(turn, findJob(state, event.jobId))
       break
     case 'free-space':
       releaseOldestResults(turn, event.bytes)
+      releaseForSpace(turn, event.bytes)
       break
 
     // results
@@ -248,82 +248,12 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
   attachedExtension(state)?.afterEvent(turn, event)
 }
 
-const JOB_REQUESTS: readonly string[] = ['abort', 'retry', 'update', 'pause', 'resume', 'remove']
+const JOB_REQUESTS = ['abort', 'retry', 'update', 'pause', 'resume', 'remove', 'close', 'finish', 'add', 'consume']
 
 /** A job's effect may complete after the job was removed. */
 function isOfRemovedJob(turn: Turn, event: CoordinatorEvent): boolean {
   const isRequest = JOB_REQUESTS.includes(event.kind)
   return !isRequest && 'jobId' in event && !turn.state.jobs.has(event.jobId)
-}
-
-function handleMessage(turn: Turn, peer: string, message: Message): void {
-  const { state } = turn
-  // a result's content may arrive after its worker was disconnected and evicted, and is still valid
-  if (message.reveal !== undefined) {
-    onReveal(turn, peer, message.reveal)
-    return
-  }
-  const worker = state.workers.get(peer)
-  // a peer that reconnected in another role could renew its leases without ever being asked to reveal
-  if (worker?.connected !== true) return
-  if (message.offer !== undefined) onOffer(turn, worker, message.offer)
-  else if (message.drain !== undefined) {
-    worker.draining = true
-    for (const job of state.openJobs) job.live.awards.delete(peer)
-  }
-  // leases
-  else if (message.bid !== undefined) onBid(turn, peer, message.bid)
-  else if (message.noBid !== undefined) onNoBid(turn, peer, message.noBid)
-  else if (message.leaseAck !== undefined) onLeaseAck(turn, peer, message.leaseAck.attempt)
-  else if (message.decline !== undefined) {
-    noteReturnedLease(turn, worker, message.decline.attempt)
-    onDecline(turn, peer, message.decline.attempt, reasonFromWire(message.decline.reason))
-  } else if (message.heartbeat !== undefined) {
-    onHeartbeat(turn, peer, message.heartbeat)
-    recordLoad(worker, message.heartbeat, turn.now)
-    resendOverdueReceipts(turn, worker)
-  } else if (message.resume !== undefined) {
-    delete worker.rejection
-    compareReceipts(turn, peer, message.resume)
-    for (const found of onResume(turn, peer, message.resume)) {
-      const { job, chunk, attempt } = found
-      if (attempt.reveal.askedAt === undefined && !job.late.has(chunk.index)) askForReveals(turn, job, chunk)
-      else askForReveal(turn, found)
-    }
-  }
-  // results
-  else if (message.commit !== undefined) {
-    adopt(turn, peer, message.commit.attempt)
-    onCommit(turn, peer, message.commit)
-  } else if (message.failed !== undefined) handleFailure(turn, peer, message.failed)
-  else if (message.checkpoint !== undefined) {
-    const found = findAttempt(state, peer, message.checkpoint.attempt)
-    if (found !== undefined) onCheckpoint(turn, found, message.checkpoint)
-  } else if (message.rollback !== undefined) {
-    const found = findAttempt(state, peer, message.rollback.attempt)
-    if (found !== undefined) onRollback(turn, found, message.rollback.keptMs, reasonFromWire(message.rollback.reason))
-  } else if (message.log !== undefined) {
-    const found = findAttempt(state, peer, message.log.attempt)
-    if (found !== undefined) keepTaskLog(turn, found, message.log)
-  }
-  // payment
-  else if (message.receiptAck !== undefined) {
-    delete worker.settleAsked
-    onReceiptAck(turn, peer, message.receiptAck)
-  } else if (message.settleRequest !== undefined) {
-    worker.settleAsked = true
-    settleWorker(turn, peer)
-  } else if (message.refusal !== undefined) onRejected(turn, peer, message.refusal)
-}
-
-const CANNOT_CHECKPOINT = reason('CHECKPOINT_NOT_SAVED', 'its version of Nightshift has no checkpoints: upgrade it')
-
-/** A worker without checkpoints reports the app's request for one as a failure, which says nothing about the chunk. */
-function handleFailure(turn: Turn, peer: string, failed: Failed): void {
-  const job = turn.state.jobs.get(failed.attempt?.jobId ?? '')
-  if (failed.exitCode === CHECKPOINT_EXIT_CODE && job !== undefined && savesCheckpoints(job))
-    onDecline(turn, peer, failed.attempt, CANNOT_CHECKPOINT)
-  else onTaskFailed(turn, peer, { ...failed, reason: failureFromWire(failed.reason) })
 }
 
 /**
@@ -385,7 +315,7 @@ function handleTick(turn: Turn): void {
     settleDue(turn, job)
     reviewStalled(turn, job)
   }
-  leaseExtraRun(turn, jobs.filter(isOpen))
+  leaseExtraRun(turn, jobs.filter(isJobRunning))
   for (const worker of state.workers.values()) {
     if (worker.connected || worker.inFlight.size > 0) continue
     state.workers.delete(worker.peer)
@@ -409,27 +339,23 @@ function failIfTimedOut(turn: Turn, job: Job): boolean {
   return true
 }
 
-function isOpen({ record }: Job): boolean {
-  return record.state === 'RUNNING' || record.state === 'STALLED'
-}
-
 /** Runs scheduling once, after all events of the turn. */
 export function finishCoordinatorTurn(turn: Turn): void {
   const jobs = jobsOfTurn(turn.state)
   const first = jobs.length === 0 ? 0 : turn.state.jobRotation++ % jobs.length
-  for (const job of jobs.filter(isOpen)) {
+  for (const job of jobs.filter(isJobRunning)) {
     runAuction(turn, job)
     auditBatches(turn, job)
   }
   if (!ledgerIsBehind(turn.state)) leaseChunks(turn)
   for (const job of [...jobs.slice(first), ...jobs.slice(0, first)]) {
-    if (isOpen(job)) {
+    if (isJobRunning(job)) {
       startReferenceRuns(turn, job)
       startResultChecks(turn, job)
       readDoubtedChunks(turn, job)
     }
     withdrawDistrustedResults(turn, job)
-    finishStop(turn, job)
+    advanceStop(turn, job)
     advanceJob(turn, job)
   }
   sendRevealRequests(turn)

@@ -59,6 +59,8 @@ export type CoordinatorEffect =
   | { readonly kind: 'check-claim'; readonly claim: BackPayClaim }
   /** reads these chunks from the store; `paid-read` follows */
   | { readonly kind: 'read-paid'; readonly jobId: string; readonly chunks: readonly number[] }
+  /** `consumed-read` follows if the open job has anything to release, such as to free `bytes` of disk space */
+  | { readonly kind: 'read-consumed'; readonly jobId: string; readonly bytes?: number }
   | { readonly kind: 'assemble'; readonly jobId: string }
   /** copies the output to the job's destination */
   | { readonly kind: 'deliver'; readonly jobId: string }

@@ -16,6 +16,7 @@ import type { Chunk, JobRecord } from './job-state.ts'
 import type { Turn } from './turn.ts'
 import type { Comparison } from '../model/comparison.ts'
 import type { CoverageKind } from '../model/coverage.ts'
+import type { FeedEntry } from './tables.ts'
 
 /** All inputs of the coordinator core. */
 export type CoordinatorEvent =
@@ -77,6 +78,9 @@ export type CoordinatorEvent =
   /** the receipt for the run that finished at `endedAt` is stored */
   | { readonly kind: 'receipt-made'; readonly jobId: string; readonly endedAt: number; readonly receipt: BlobRef }
   | JobControl
+  | { readonly kind: 'add'; readonly jobId: string; readonly inputs: readonly ChunkRef[] }
+  | { readonly kind: 'consume'; readonly jobId: string; readonly cursor: number }
+  | ConsumedEvents
   | { readonly kind: 'remove'; readonly jobId: string }
   /** the disk is filling up, and this much should be freed */
   | { readonly kind: 'free-space'; readonly bytes: number }
@@ -88,9 +92,9 @@ export type CoordinatorEvent =
   | { readonly kind: 'pardon'; readonly peer: string }
   /** programs installed on this machine, for apps that need them */
   | { readonly kind: 'tools'; readonly tools: MachineTools }
-  /** whether the coordinator's disk is too full for results */
   /** a job waits for a fault on the coordinator's side to pass; without `why`, it has passed */
   | { readonly kind: 'job-waits'; readonly jobId: string; readonly why: Reason | undefined }
+  /** whether the coordinator's disk is too full for results */
   | { readonly kind: 'disk'; readonly isFull: boolean }
   | { readonly kind: 'pool-notices'; readonly notices: ReadonlyMap<string, string> }
   /** the operator funds a user's account, units */
@@ -145,10 +149,12 @@ export interface SettingsUpdate {
 
 /** A user's request about a job; by default that of its owner. */
 export type JobControl = { readonly jobId: string; readonly user?: string | undefined } & (
-  | { readonly kind: 'pause' | 'resume' }
+  | { readonly kind: 'pause' | 'resume' | 'close' }
   /** without `after`, the job ends in this turn */
   | { readonly kind: 'abort'; readonly after?: AbortAfter | undefined }
-  | { readonly kind: 'update'; readonly update: SettingsUpdate }
+  | { readonly kind: 'finish'; readonly after?: AbortAfter | undefined }
+  /** `replacement` runs the chunks that have not begun */
+  | { readonly kind: 'update'; readonly update: SettingsUpdate; readonly replacement?: ReplacementApp }
   | {
       readonly kind: 'retry'
       /** runs the remaining chunks */
@@ -157,6 +163,17 @@ export type JobControl = { readonly jobId: string; readonly user?: string | unde
       readonly update?: SettingsUpdate
     }
 )
+
+/** The outcome of the effect `read-consumed`. */
+export interface ConsumedEvents {
+  readonly kind: 'consumed-read'
+  readonly jobId: string
+  /** the job's first event at the time */
+  readonly from: number
+  readonly entries: readonly (readonly [position: number, FeedEntry])[]
+  /** all of its decided batches */
+  readonly batches: readonly { readonly id: string; readonly chunks: readonly number[] }[]
+}
 
 /** The outcome of the effect `check-claim`. */
 export interface ClaimChecked {

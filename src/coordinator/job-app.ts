@@ -7,11 +7,14 @@ import { imageBytes, nodeArch, type RequirementsView } from '../model/machine.ts
 import type { BlobRef } from '../model/services.ts'
 import { appClass } from '../verification/worker-reputation.ts'
 import { appLimits } from './scheduling/task.ts'
-import type { Job, JobRecord } from './job-state.ts'
+import { type Chunk, type Job, type JobRecord, takesChunks } from './job-state.ts'
 import { JOB_SPECS, LOOSE, TASK_SPECS } from './tables.ts'
 import type { Turn } from './turn.ts'
+import type { Block, Manifest } from '../model/block.ts'
+import { jobEnded } from '../model/states.ts'
+import { closeAdoption, openAttempts } from './attempt.ts'
 
-/** The app that replaces a failed job's app on retry. */
+/** The app that replaces a job's app in an update or a retry. */
 export interface ReplacementApp extends EarlierApp {
   /** its task spec; absent until the job is partitioned */
   readonly task?: BlobRef
@@ -30,14 +33,15 @@ export function specWithReplacementApp(job: Job, { task, app, params, images }: 
     throw new NightshiftError('NS_E_JOB_STATE', `job ${id} has changed while its new app was checked`, {
       remedy: 'try again'
     })
-  const kept = chunks.filter(chunk => chunk.state === 'DECIDED')
-  if (task !== undefined && kept.length === chunkCount)
-    throw new NightshiftError('NS_E_JOB_STATE', `all ${kept.length} chunks of job ${id} are done: no app runs again`, {
-      remedy: `"nightshift job retry ${id}" resumes the failed step; for new results, submit a new job`
+  if (task !== undefined && record.verified === chunkCount && !takesChunks(record))
+    throw new NightshiftError('NS_E_JOB_STATE', `all ${chunkCount} chunks of job ${id} are done: no app runs again`, {
+      remedy: `"nightshift job retry ${id}" resumes a failed step; for new results, submit a new job`
     })
-  const earlier = kept.some(chunk => (chunk.app ?? 0) === currentAppIndex(spec))
-    ? [...(spec.earlier ?? []), appOf(spec)]
-    : (spec.earlier ?? [])
+  const goesOn = job.task !== undefined && !jobEnded(record.state)
+  const last = goesOn && job.task && { task: job.task.ref, revision: spec.revisions?.length ?? 0 }
+  const isUsed = ({ app: index = 0, state, epoch }: Chunk): boolean =>
+    index === currentAppIndex(spec) && (goesOn ? epoch > 0 || state === 'DECIDED' : state === 'DECIDED')
+  const earlier = [...(spec.earlier ?? []), ...(chunks.some(isUsed) ? [{ ...appOf(spec), ...(last && { last }) }] : [])]
   if (earlier.length >= LIMITS.appsPerJob)
     throw new NightshiftError('NS_E_JOB_STATE', `job ${id} has results of ${earlier.length} apps, the maximum`, {
       remedy: 'submit a new job'
@@ -52,6 +56,37 @@ export function specWithReplacementApp(job: Job, { task, app, params, images }: 
     ...((images ?? spec.images) === undefined ? {} : { images: { ...keptImages, ...images } }),
     ...(earlier.length === 0 ? {} : { earlier })
   }
+}
+
+/**
+ * While two apps run side by side, the job has one set of requirements and of rules for its checks.
+ * @throws NS_E_CONFIG if their manifests differ in more than what names the program
+ */
+export function requireSameTerms({ id, spec }: JobRecord, { manifest }: Block): void {
+  const termsOf = ({ platform_config: config, ...rest }: Manifest): Record<string, unknown> => ({ ...rest, ...config })
+  const [before, after] = [termsOf(spec.app.manifest), termsOf(manifest)]
+  const changed = Object.keys({ ...before, ...after }).filter(
+    name => !PROGRAM_FIELDS.includes(name) && JSON.stringify(before[name]) !== JSON.stringify(after[name])
+  )
+  if (changed.length > 0)
+    throw new NightshiftError('NS_E_CONFIG', `a running job cannot change ${changed.join(', ')} of its app`, {
+      remedy: `nightshift job abort ${id}, and then nightshift job retry ${id} --app APP`
+    })
+}
+
+const PROGRAM_FIELDS = ['name', 'version', 'description', 'entrypoint', 'container']
+
+/** Call before each run. A chunk keeps its app while it has work that a run could check or continue. */
+export function useCurrentApp({ record }: Job, chunk: Chunk): void {
+  const app = currentAppIndex(record.spec)
+  if ((chunk.app ?? 0) === app || openAttempts(chunk).length > 0 || chunk.checkpoint !== undefined) return
+  chunk.app = app
+  closeAdoption(chunk)
+  delete chunk.verdicts
+}
+
+export function appLabel({ manifest, hash }: Block): string {
+  return `${manifest.name}@${manifest.version} (${hash.slice(0, 8)})`
 }
 
 /** Switches the job to the app in `spec`. */

@@ -5,13 +5,20 @@ import { jobEnded, jobFinal } from '../model/states.ts'
 import { type Attempt, attemptsIn, hostOf, isPaid } from './attempt.ts'
 import type { JobControl, SettingsUpdate } from './events.ts'
 import { continueIngest } from './ingest.ts'
-import { adoptApp, adoptSpec, specWithReplacementApp } from './job-app.ts'
+import {
+  adoptApp,
+  adoptSpec,
+  appLabel,
+  type ReplacementApp,
+  requireSameTerms,
+  specWithReplacementApp
+} from './job-app.ts'
 import { abortJob, setState } from './job-end.ts'
-import { applySettings, checkSettings, isComparisonChange, reuseRemedy } from './job-settings.ts'
-import { type Chunk, chunksAt, type Job } from './job-state.ts'
+import { applySettings, checkSettings, discardBids, isComparisonChange, reuseRemedy } from './job-settings.ts'
+import { type Chunk, chunksAt, isJobRunning, type Job } from './job-state.ts'
 import { advanceJob, findJob, startJob } from './jobs.ts'
 import { requeue, resetChunk } from './scheduling/attempts.ts'
-import { hitFormerLimit } from './scheduling/task.ts'
+import { hitFormerLimit, taskHashOf } from './scheduling/task.ts'
 import { isJobPaused } from './scheduling/work-left.ts'
 import { clearStall, reviewStalled } from './stalled.ts'
 import type { Turn } from './turn.ts'
@@ -19,6 +26,7 @@ import { indexChunks, uncountFailures } from './job-counts.ts'
 import { checkComparisonSettings, COMPARISON_SETTINGS } from '../model/job-comparison.ts'
 import { claimsOf, reviewClaims } from './billing/back-pay.ts'
 import { stopJob } from './job-stop.ts'
+import { openStateOf } from './open-jobs.ts'
 
 export function controlJob(turn: Turn, request: JobControl): void {
   const job = findJob(turn.state, request.jobId)
@@ -35,8 +43,18 @@ export function controlJob(turn: Turn, request: JobControl): void {
       return note()
     case 'retry':
       return note(retryJob(turn, job, request))
+    case 'finish':
+      if (hasAllResults(job)) return
+      requireStoppable(job)
+      stopJob(turn, job, request.after ?? 'checks', 'asked')
+      return note()
+    case 'close':
+      if (openStateOf(record).isClosed === true) return
+      openStateOf(record).isClosed = true
+      return note()
     case 'update': {
-      const changes = updateJob(turn, job, request.update)
+      const { update, replacement } = request
+      const changes = replacement === undefined ? updateJob(turn, job, update) : updateApp(turn, job, replacement)
       return changes.length === 0 ? undefined : note(changes)
     }
     case 'pause':
@@ -58,6 +76,19 @@ function requireUnfinished({ record }: Job): void {
   })
 }
 
+function hasAllResults({ record }: Job): boolean {
+  return ['SETTLING', 'ASSEMBLING', 'DELIVERING', 'COMPLETED'].includes(record.state)
+}
+
+function requireStoppable(job: Job): void {
+  const { id, state } = job.record
+  requireUnfinished(job)
+  if (!isJobRunning(job))
+    throw new NightshiftError('NS_E_JOB_STATE', `job ${id} does not run yet: it is ${state}`, {
+      remedy: 'try again once it runs'
+    })
+}
+
 function togglePause(turn: Turn, job: Job): void {
   const { record } = job
   if (record.pausedAt === undefined) {
@@ -77,7 +108,7 @@ function updateJob(turn: Turn, job: Job, update: SettingsUpdate): readonly Setti
   requireUnfinished(job)
   checkSettings(turn, job, update)
   const changes = applySettings(turn, job, update)
-  if (job.record.state !== 'RUNNING' && job.record.state !== 'STALLED') return changes
+  if (!isJobRunning(job)) return changes
   const allowsMore = changes.some(({ name, from = -1, to }) => ALLOWANCES.includes(name) && Number(to) > Number(from))
   if (allowsMore || isComparisonChange(changes)) {
     for (const chunk of chunksAt(job, new Set([...job.active, ...job.needsAttempt]))) forgetFailures(turn, job, chunk)
@@ -85,6 +116,25 @@ function updateJob(turn: Turn, job: Job, update: SettingsUpdate): readonly Setti
   }
   if (changes.length > 0 && !isJobPaused(job)) clearStall(turn, job)
   return changes
+}
+
+/** The chunks that have begun go on with the former app. Those that have failed get another try. */
+function updateApp(turn: Turn, job: Job, replacement: ReplacementApp): readonly SettingChange[] {
+  const { record } = job
+  requireStoppable(job)
+  requireSameTerms(record, replacement.app)
+  const spec = specWithReplacementApp(job, replacement)
+  // workers would get one task spec, and then a strike for not attesting to the other
+  if (replacement.task?.sha256 !== taskHashOf(spec, record.chunkCount))
+    throw new NightshiftError('NS_E_JOB_STATE', `job ${record.id} has changed meanwhile`, { remedy: 'try again' })
+  const from = appLabel(record.spec.app)
+  adoptApp(turn, job, spec, replacement.task)
+  const hasFailed = ({ state, attempts, checkpoint }: Chunk): boolean =>
+    state === 'FAILED' || (state === 'PENDING' && !checkpoint && attempts.some(run => run.state === 'FAILED'))
+  for (const chunk of restartChunks(turn, job, hasFailed)) requeue(turn, job, chunk)
+  discardBids(job)
+  job.nextRoundAt = 0
+  return [{ name: 'app', from, to: appLabel(spec.app) }]
 }
 
 /** An ended job does not change, but new rules can still get rejected results paid. Returns false if there are none. */
@@ -143,7 +193,10 @@ function retryJob(
   // only the receipt of a failed job withholds the seed
   if (record.state !== 'FAILED') record.areLotsKnown = true
   record.startedAt = turn.now
+  // only its assembly or delivery has failed
+  const wasFinished = record.state === 'FAILED' && record.leftOut !== undefined
   for (const outcome of OUTCOME) delete record[outcome]
+  if (!wasFinished) delete record.found
   if (job.task === undefined) {
     setState(turn, job, 'SUBMITTED')
     startJob(turn, job)
@@ -153,11 +206,21 @@ function retryJob(
   setState(turn, job, 'RUNNING')
   indexChunks(job)
   continueIngest(turn, job)
+  if (wasFinished) stopJob(turn, job, 'checks', 'asked')
   advanceJob(turn, job)
   return changes
 }
 
-const OUTCOME = ['error', 'assemblerWarnings', 'endedAt', 'receipt', 'receiptDue', 'canRetry', 'keptBytes'] as const
+const OUTCOME = [
+  'error',
+  'assemblerWarnings',
+  'endedAt',
+  'receipt',
+  'receiptDue',
+  'canRetry',
+  'keptBytes',
+  'leftOut'
+] as const
 
 function requireRetryable({ record }: Job): void {
   const { id, state, failed, pausedAt } = record

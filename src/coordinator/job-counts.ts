@@ -129,7 +129,7 @@ export function setUnpaid(job: Job, chunk: Chunk, isUnpaid: boolean): void {
   setMember(job.unpaid, chunk.index, isUnpaid)
 }
 
-/** For a job that has ended. */
+/** For a job that has recalled all its work. */
 export function clearActive(job: Job): void {
   clear(job.active)
 }
@@ -147,10 +147,11 @@ function skipReused(job: Job): void {
 /** Rebuilds the indexes of a job from the states of its chunks. */
 export function indexChunks(job: Job): void {
   for (const index of [job.needsAttempt, job.active, job.late, job.reusedAhead]) clear(index)
-  let lastTouched = -1
-  for (const chunk of job.chunks)
-    if (chunk.epoch > 0 || (chunk.state !== 'PENDING' && chunk.state !== 'DECIDED')) lastTouched = chunk.index
-  for (const chunk of job.chunks) {
+  const chunks = Object.values(job.chunks)
+  let lastTouched = job.record.open?.lastReleased ?? -1
+  for (const { index, epoch, state } of chunks)
+    if (epoch > 0 || (state !== 'PENDING' && state !== 'DECIDED')) lastTouched = Math.max(lastTouched, index)
+  for (const chunk of chunks) {
     const { index } = chunk
     if (chunk.state === 'ACTIVE' || (chunk.state === 'VERIFIED' && !isStored(chunk))) setMember(job.active, index, true)
     if (index <= lastTouched && attemptsWanted(chunk) > 0) setMember(job.needsAttempt, index, true)

@@ -72,23 +72,16 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
   if (job.task === undefined) discardReused(turn, job)
   dropLateResults(turn, job, why)
   settleJob(turn, job)
-  // or a malicious worker could escape penalties by withholding audited results until the job is abandoned
-  for (const found of withheldResults(turn, job)) demoteWorker(turn, found)
-  if (state !== 'COMPLETED') doubtUnaudited(turn, job)
-  for (const chunk of chunksAt(job, job.active)) {
-    for (const attempt of openAttempts(chunk)) endAttempt(turn, { job, chunk, attempt }, 'RECALLED', why)
-    if (chunk.state === 'ACTIVE' || chunk.state === 'VERIFIED') chunk.state = 'PENDING'
-    turn.saveChunk(job, chunk)
-  }
+  recallOpenWork(turn, job, why)
   returnEscrow(turn, job)
   job.record.endedAt = turn.date
   delete job.record.pausedAt
   delete job.record.stopping
-  if (state === 'CANCELLED' || (state === 'COMPLETED' && job.record.failed > 0)) job.record.canRetry = true
+  if (state === 'CANCELLED' || (state === 'COMPLETED' && job.record.verified < job.record.chunkCount))
+    job.record.canRetry = true
   setState(turn, job, state)
   for (const waiting of [job.needsAttempt, job.live.earlyFailure?.deferred ?? []])
     for (const chunk of chunksAt(job, waiting)) job.chunks[chunk.index] = compactChunk(job, chunk)
-  clearActive(job)
   for (const key of turn.state.resultChecks)
     if (key.startsWith(`${job.record.id}/`)) turn.state.resultChecks.delete(key)
   for (const batch of job.live.batches.values()) discloseDraw(turn, job, batch)
@@ -100,6 +93,21 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
   turn.effect({ kind: 'stop', jobId: job.record.id })
   job.record.receiptDue = true
   requestJobReceipt(turn, job)
+}
+
+/** Ends all open attempts unpaid, and leaves their chunks pending. */
+export function recallOpenWork(turn: Turn, job: Job, why: Reason): void {
+  dropLateResults(turn, job, why)
+  // or a malicious worker could escape penalties by withholding audited results until the job is abandoned
+  for (const found of withheldResults(turn, job)) demoteWorker(turn, found)
+  doubtUnaudited(turn, job)
+  for (const chunk of chunksAt(job, job.active)) {
+    for (const attempt of openAttempts(chunk)) endAttempt(turn, { job, chunk, attempt }, 'RECALLED', why)
+    if (chunk.state === 'ACTIVE' || chunk.state === 'VERIFIED') chunk.state = 'PENDING'
+    turn.saveChunk(job, chunk)
+  }
+  job.live.resultChecksDue.clear()
+  clearActive(job)
 }
 
 /** Requests a finished job's receipt if it is still due. */

@@ -141,7 +141,7 @@ export function maxPriceOf({ config }: Pick<JobSpec, 'config'>, budget: bigint):
 }
 
 /** A bid answers the requirements and the price that were announced, so new ones need a new auction. */
-function discardBids({ live }: Job): void {
+export function discardBids({ live }: Job): void {
   for (const known of [live.awards, live.extraAwards, live.invitations, live.explanations, live.outcomes]) known.clear()
   delete live.round
 }

@@ -1,7 +1,7 @@
 import type { RateLimiter } from '../util/limits/rate.ts'
 import type { BidOutcome, Round } from '../market/auction.ts'
 import type { Verdict } from '../model/block.ts'
-import type { AbortAfter, JobChecks, JobError, JobSpec } from '../model/job.ts'
+import type { AbortAfter, JobChecks, JobError, JobSpec, LeftOutChunks } from '../model/job.ts'
 import type { HistoryEntry } from '../model/job-history.ts'
 import type { LostTime } from '../model/lost-time.ts'
 import type { RequirementsView } from '../model/machine.ts'
@@ -26,7 +26,7 @@ export interface Chunk {
   readonly index: number
   readonly input: ChunkRef
   /** index into the job's app history, see `JobSpec.earlier`; default 0 */
-  readonly app?: number
+  app?: number
   state: ChunkState
   /** number of the last attempt */
   epoch: number
@@ -48,6 +48,8 @@ export interface Chunk {
   risk?: number
   /** when its files were stored; from then on its workers are owed payment */
   storedAt?: number
+  /** its position in the job's feed */
+  event?: number
   /** it was taken from another job */
   readonly reused?: ResultOrigin
 
@@ -213,8 +215,8 @@ export interface JobRecord {
   isWaiting?: true
   /** since when it begins no chunk; its timeout stands still meanwhile */
   pausedAt?: number
-  /** it was aborted, and ends by this time at the latest; see job-stop.ts */
-  stopping?: { readonly after: AbortAfter; readonly until: number }
+  /** it was aborted or told to finish, and stops its work by this time at the latest; see job-stop.ts */
+  stopping?: { readonly after: AbortAfter; readonly until: number; readonly finish?: 'asked' | 'found' }
   history?: readonly HistoryEntry[]
   /** it was aborted or lacks chunks, and still has all that a retry needs. A failed job always has */
   canRetry?: true
@@ -253,6 +255,12 @@ export interface JobRecord {
 
   // chunks; job-counts.ts changes the counts
   chunkCount: number
+  /** the length of its feed; absent in a job that an earlier release has ended */
+  events?: number
+  open?: OpenState
+  /** the first chunk whose result has a file that matches `until` */
+  found?: number
+  leftOut?: LeftOutChunks
   /** the default chunk size given to the partitioner, derived from the slots at the time */
   usualBytes?: number
   readonly failed: number
@@ -332,6 +340,30 @@ export interface JobRecord {
   receipt?: BlobRef
 }
 
+/** See open-jobs.ts. */
+export interface OpenState {
+  isClosed?: true
+  /** the events of its feed before this position are consumed */
+  cursor: number
+  /** those before this position are released */
+  firstEvent: number
+  /** how many chunks are released, and the highest of their numbers */
+  released: number
+  lastReleased: number
+  /** of the inputs and results of all accepted chunks, and of the released ones */
+  bytes: number
+  releasedBytes: number
+}
+
+export function isJobRunning({ record }: Pick<Job, 'record'>): boolean {
+  return record.state === 'RUNNING' || record.state === 'STALLED'
+}
+
+/** Whether further chunks may come. */
+export function takesChunks({ open }: JobRecord): boolean {
+  return open !== undefined && open.isClosed !== true
+}
+
 /** One way in which results differ, such as one column of the files with one extension. */
 export interface DifferenceKind {
   readonly glob: string
@@ -386,8 +418,8 @@ export interface Job {
   partitions: number
   /** task spec, once partitioned */
   task?: { readonly ref: BlobRef }
-  /** cached description of what its tasks run */
-  ran?: ProvenanceHashes
+  /** cached description of what its tasks run, by app */
+  ran?: ProvenanceHashes[]
   /** when the job stopped making progress */
   idleSince?: number
 

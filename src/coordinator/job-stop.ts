@@ -3,13 +3,15 @@ import type { AbortAfter } from '../model/job.ts'
 import { reason } from '../model/reasons.ts'
 import { attemptKey } from '../model/task.ts'
 import { attemptsIn } from './attempt.ts'
-import { abortJob } from './job-end.ts'
-import { type AttemptContext, chunksAt, idOf, type Job } from './job-state.ts'
+import { abortJob, recallOpenWork } from './job-end.ts'
+import { type AttemptContext, chunksAt, idOf, isJobRunning, isStored, type Job } from './job-state.ts'
 import { endAttempt } from './scheduling/attempts.ts'
 import type { CoordinatorState } from './state.ts'
 import type { Turn } from './turn.ts'
+import { chunkRangesOf } from '../model/partial-result.ts'
 
-// An aborted job begins no chunk, but ends only when the work that it still wants is decided and paid.
+// A job that is aborted or told to finish begins no chunk, but goes on until the work that it still wants is decided.
+// Then an aborted job ends, and a finished one assembles what it has.
 
 /** After `results`, the user waits. After a day, workers have dropped their results. */
 export const MAX_STOP_MS: Readonly<Record<AbortAfter, number>> = {
@@ -18,14 +20,16 @@ export const MAX_STOP_MS: Readonly<Record<AbortAfter, number>> = {
   runs: 2 * OFFLINE_HOLD_MS
 }
 
-const ABORTED = reason('JOB_ENDED', 'the job was aborted')
+const ABORTED = reason('JOB_ENDED', 'the job was stopped')
 
-/** Begins an abort, or shortens one that is under way. */
-export function stopJob(turn: Turn, job: Job, after: AbortAfter): void {
+/** Begins a stop, or shortens one that is under way. */
+export function stopJob(turn: Turn, job: Job, wanted: AbortAfter, finish?: 'asked' | 'found'): void {
   const { record } = job
-  if (record.state !== 'RUNNING' && record.state !== 'STALLED') return abortJob(turn, job)
-  if (record.stopping !== undefined && MAX_STOP_MS[record.stopping.after] <= MAX_STOP_MS[after]) return
-  record.stopping = { after, until: turn.now + MAX_STOP_MS[after] }
+  if (!isJobRunning(job)) return abortJob(turn, job)
+  const { stopping } = record
+  const isShorter = stopping === undefined || MAX_STOP_MS[wanted] < MAX_STOP_MS[stopping.after]
+  const { after, until } = isShorter ? { after: wanted, until: turn.now + MAX_STOP_MS[wanted] } : stopping
+  record.stopping = { after, until, ...(finish && { finish }) }
   turn.saveJob(job)
   for (const chunk of chunksAt(job, job.active))
     for (const attempt of attemptsIn(chunk, 'LEASED', 'RUNNING')) {
@@ -43,11 +47,26 @@ function mayContinue({ self, workers }: CoordinatorState, found: AttemptContext,
   return after === 'runs' && workers.get(attempt.worker)?.inFlight.begunAt(attemptKey(idOf(found))) !== undefined
 }
 
-/** Ends a job whose abort has nothing left to wait for. */
-export function finishStop(turn: Turn, job: Job): void {
-  const { stopping } = job.record
-  if (stopping !== undefined && (turn.now >= stopping.until || !isAwaited(turn.state, job, stopping.after)))
-    abortJob(turn, job)
+/** Begins the stop of a job that has found its answer, and completes one that has nothing left to wait for. */
+export function advanceStop(turn: Turn, job: Job): void {
+  const { record } = job
+  if (!isJobRunning(job)) return
+  if (record.found !== undefined && record.stopping === undefined) stopJob(turn, job, 'checks', 'found')
+  const { stopping } = record
+  if (stopping === undefined || (turn.now < stopping.until && isAwaited(turn.state, job, stopping.after))) return
+  if (stopping.finish === undefined) abortJob(turn, job)
+  else if (job.active.size + job.late.size > 0) recallOpenWork(turn, job, ABORTED)
+}
+
+/** The job's record is written at every change. */
+const MAX_LEFT_OUT_RANGES = 100
+
+/** Call when a job that was told to finish has all the results that it will get. */
+export function noteLeftOut({ record, chunks }: Job): void {
+  if (record.open !== undefined) record.open.isClosed = true
+  const missing = Object.values(chunks).filter(chunk => chunk.state !== 'DECIDED' && !isStored(chunk))
+  const ranges = chunkRangesOf(missing.map(({ index }) => index)).slice(0, MAX_LEFT_OUT_RANGES)
+  if (missing.length > 0) record.leftOut = { count: missing.length, ranges }
 }
 
 function isAwaited({ workers }: CoordinatorState, job: Job, after: AbortAfter): boolean {

@@ -16,7 +16,7 @@ import { settleJob } from './billing/settlement.ts'
 import { firstQuorum } from './scheduling/attempts.ts'
 import { expectHosts } from './verification/collusion/missing-hosts.ts'
 import { learnFromEarlierJobs } from './scheduling/work-left.ts'
-import { type Job, type JobRecord, newChunk } from './job-state.ts'
+import { isJobRunning, type Job, type JobRecord, newChunk, takesChunks } from './job-state.ts'
 import type { CoordinatorState } from './state.ts'
 import { CHUNKS, JOB_SPECS, TASK_SPECS } from './tables.ts'
 import type { Turn } from './turn.ts'
@@ -25,6 +25,7 @@ import { newLiveState } from './live-state.ts'
 import { discardReused, noteSharedSeed } from './reuse/adopt.ts'
 import { indexChunks } from './job-counts.ts'
 import { reviewClaims } from './billing/back-pay.ts'
+import { noteLeftOut } from './job-stop.ts'
 
 /**
  * Starts a job. Funds are taken as chunks are leased. Idempotent, so a client can resubmit after an outage.
@@ -39,6 +40,9 @@ export function submitJob(turn: Turn, record: JobRecord): void {
   enforceJobRateLimit(turn, record.user)
   noteSharedSeed(turn, record)
   record.startedAt = turn.now
+  record.events = 0
+  if (record.spec.config.open === true)
+    record.open = { cursor: 0, firstEvent: 0, released: 0, lastReleased: -1, bytes: 0, releasedBytes: 0 }
   state.jobs.set(record.id, job)
   state.openJobs.add(job)
   turn.write(JOB_SPECS.put(record.id, record.spec))
@@ -149,13 +153,15 @@ export function startRunning(
 /** Settles payment and starts assembly once no chunk is left to verify. */
 export function advanceJob(turn: Turn, job: Job): void {
   const { record } = job
-  if (record.state !== 'RUNNING' && record.state !== 'STALLED') return
+  if (!isJobRunning(job)) return
   reviewEarlyFailure(turn, job)
-  if (record.verified + record.failed < record.chunkCount || job.late.size > 0) return
+  const isFinishing = record.stopping?.finish !== undefined
+  const isDone = record.verified + record.failed === record.chunkCount && !takesChunks(record)
+  if (!(isFinishing ? job.active.size === 0 : isDone) || job.late.size > 0) return
   if (record.doubted !== undefined) return
   // the receipt names the input by its hash
-  if (record.spec.source.some(hasProvisionalKey)) return
-  if (record.failed > 0 && (!record.spec.config.allowPartial || record.verified === 0)) {
+  if (isDone && record.spec.source.some(hasProvisionalKey)) return
+  if (!isFinishing && record.failed > 0 && (!record.spec.config.allowPartial || record.verified === 0)) {
     const failed = job.firstFailed
     failJob(turn, job, {
       code: 'NS_E_CHUNK_FAILED',
@@ -169,6 +175,7 @@ export function advanceJob(turn: Turn, job: Job): void {
   // A `map` may consist of several jobs, so its client decides.
   if ((record.unmatchedChecks?.length ?? 0) > 0 && !runsCommands(record.spec.app.manifest))
     return failJob(turn, job, unmatchedChecksError(record.unmatchedChecks ?? []))
+  if (isFinishing) noteLeftOut(job)
   if (record.state === 'STALLED') setState(turn, job, 'RUNNING')
   setState(turn, job, 'SETTLING')
   settleJob(turn, job)

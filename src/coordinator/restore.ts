@@ -53,6 +53,7 @@ import { newWorker } from './workers.ts'
 import { lastChange, type WorkerReputation } from '../verification/worker-reputation.ts'
 import { lastSeenAt, progressMs } from './scheduling/absence.ts'
 import { indexChunks, noteFailure } from './job-counts.ts'
+import { backfillFeed } from './result-feed.ts'
 
 /** The identity of a coordinator, and the random id of this start. */
 interface BootIdentity {
@@ -200,6 +201,8 @@ async function loadChunks(store: Store, state: CoordinatorState, job: Job, now: 
   for await (const [id, stored] of BATCHES.entries(store, job.record.id)) loadBatch(job, id, stored)
   for await (const { worker, units } of OWN_WORK.values(store, job.record.id))
     job.ownOverflow.set(worker, BigInt(units))
+  // the last ones may have been released
+  if (job.record.open !== undefined) job.chunks.length = job.record.chunkCount
   indexChunks(job)
   const stored = job.chunks.filter(isStored)
   for (const chunk of stored.sort((a, b) => a.storedAt - b.storedAt)) addUnpaid(state, job, chunk)
@@ -280,6 +283,7 @@ function clampTimestamps(chunk: Chunk, now: number): void {
 
 /** Resumes a job from its stored state. */
 export function continueJob(turn: Turn, job: Job): void {
+  if (job.record.events === undefined && !jobFinal(job.record)) backfillFeed(turn, job)
   for (const worker of job.record.doubted ?? []) doubtPaidResults(turn, job, worker)
   switch (job.record.state) {
     case 'SUBMITTED':

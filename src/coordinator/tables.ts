@@ -160,6 +160,24 @@ export const CHUNKS = stored('chunk').collection<Chunk>({
 /** the files of the final result of a chunk, by job and index */
 export const RESULTS = stored('result').collection<readonly FileRef[]>()
 
+/** See result-feed.ts, and `ResultEvent` for the fields. */
+export interface FeedEntry {
+  readonly kind: 'accepted' | 'revoked' | 'failed'
+  readonly chunk: number
+  readonly epoch: number
+  readonly app?: number
+  readonly key?: string
+  readonly workers: readonly string[]
+  readonly checked?: true
+  readonly error?: string
+  /** `OpenState.bytes` after this event */
+  readonly bytes?: number
+}
+/** by job and position */
+export const FEED = stored('feed').collection<FeedEntry>()
+/** the chunks that were added to an open job, by job and key */
+export const CHUNK_KEYS = stored('chunk-key').collection<readonly [chunk: number, digest: string]>()
+
 /** A batch of results that are audited together. Its open results are found among the attempts. */
 export interface StoredBatch {
   readonly worker: string

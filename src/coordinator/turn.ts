@@ -152,8 +152,8 @@ export class Turn extends NodeTurn<CoordinatorState, CoordinatorEffect> {
   /** All writes of the turn, one per key. */
   override writes(): Write[] {
     for (const [chunk, job] of this.#dirtyChunks) {
-      // a restart of the partitioning has deleted it
-      if (chunk.index >= job.record.chunkCount) continue
+      // a restart of the partitioning has deleted it, or an open job has released it
+      if (chunk.index >= job.record.chunkCount || (job.record.open && !(chunk.index in job.chunks))) continue
       this.#saveLongLists(job, chunk)
       this.write(CHUNKS.put([job.record.id, chunk.index], chunk))
     }

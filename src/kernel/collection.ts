@@ -54,6 +54,13 @@ export class Collection<T> {
       yield [key.slice(first.length), this.decode(text)]
   }
 
+  /** Yields the entries whose key is `[under, number]`, from this number on. */
+  async *from(store: Pick<Store, 'range'>, under: string, first: number): AsyncGenerator<readonly [number, T]> {
+    const prefix = this.key(under)
+    for await (const [key, text] of store.range({ gte: this.key([under, first]), lt: `${prefix}0` }))
+      yield [Number.parseInt(key.slice(prefix.length + 1), 16), this.decode(text)]
+  }
+
   async *values(store: Pick<Store, 'range'>, under?: Key): AsyncGenerator<T> {
     for await (const [, value] of this.entries(store, under)) yield value
   }

@@ -36,10 +36,12 @@ interface JobShape {
   readonly dataDestination?: DataLocation
   readonly partitioner: object
   readonly assembler: object
+  readonly config: { readonly open?: boolean }
 }
 
 /** What a job lacks to run directly; undefined if nothing. */
 export function whyNotDirect({ dataSource, inputFrom, dataDestination, ...spec }: JobShape): string | undefined {
+  if (spec.config.open === true) return 'a job that is not open'
   if (!isBucket(dataSource) && inputFrom === undefined) return 'an --input in a bucket, or job:ID'
   if (!isBucket(dataDestination)) return 'an --out in a bucket'
   if (!isPassthrough(spec.partitioner)) return 'one chunk per object: --partitioner passthrough'

@@ -11,7 +11,7 @@ export interface SettingChange {
 export interface HistoryEntry {
   readonly at: number
   readonly user: string
-  readonly action: 'update' | 'pause' | 'resume' | 'retry' | 'abort'
+  readonly action: 'update' | 'pause' | 'resume' | 'retry' | 'abort' | 'close' | 'finish'
   readonly changes?: readonly SettingChange[]
 }
 

@@ -198,6 +198,16 @@ export const JOB_SETTINGS = {
     flag: { usage: '--seed <n>', help: 'fixes CHUNK_SEED', defaultText: 'is that of --reuse, or a random one' },
     traits: []
   },
+  open: {
+    schema: Type.Optional(Type.Boolean()),
+    flag: { usage: '--open', help: 'take further chunks from "job add" until "job close"; the input may be empty' },
+    traits: []
+  },
+  until: {
+    schema: Type.Optional(CheckedFilesSchema.items),
+    flag: { usage: '--until <glob>', help: 'finish at the first accepted result that has such a file' },
+    traits: []
+  },
   /** maximum chunks in flight; default: unlimited */
   parallel: { schema: Type.Optional(Type.Integer({ minimum: 1, maximum: 1_000_000 })), traits: ['inheritable'] },
   /** weakest isolation that a worker may run this job's app with */

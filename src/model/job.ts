@@ -13,8 +13,13 @@ import type { ReuseView } from './reuse.ts'
 import type { DirectView } from './direct.ts'
 import type { Coverage, VolunteerShare } from './coverage.ts'
 import type { AcceptedDifference, Dispute } from './comparison.ts'
+import type { OpenJobView } from './open-job.ts'
+import type { ChunkRange } from './partial-result.ts'
 
 export type JobSettings = Partial<Pick<JobConfig, (typeof CHANGEABLE_SETTINGS)[number]>>
+
+/** `app` runs the chunks that have not begun. */
+export type JobUpdate = JobSettings & { readonly app?: string }
 
 /** Settings that a job had until a user changed them. */
 export interface Revision extends Pick<JobConfig, (typeof REVISED_SETTINGS)[number]> {
@@ -86,6 +91,8 @@ export interface EarlierApp {
   readonly params: JobSpec['params']['app']
   /** its container image, by its hash */
   readonly images?: JobSpec['images']
+  /** if it was replaced while the job ran: the task spec and the revision under which its begun chunks go on */
+  readonly last?: { readonly task: BlobRef; readonly revision: number }
 }
 
 /** An accepted job: names are resolved, and parameters validated and complete. */
@@ -178,6 +185,12 @@ export interface StepView {
   readonly bytesPerSecond: number
 }
 
+export interface LeftOutChunks {
+  readonly count: number
+  /** the first of them; the job's partial results list all */
+  readonly ranges: readonly ChunkRange[]
+}
+
 /** A job as the API and the CLI show it. */
 export interface JobView {
   /** a job of `map` on the owner's machines: its chunks are commands, and it stores no results */
@@ -202,6 +215,13 @@ export interface JobView {
   /** the one of them whose output is its input */
   readonly inputFrom?: string
   readonly reuse?: ReuseView
+  readonly open?: OpenJobView
+  /** the chunk whose result `--until` has found */
+  readonly found?: number
+  /** the chunks that it was finished without */
+  readonly leftOut?: LeftOutChunks
+  /** the apps that `app` has replaced, oldest first */
+  readonly earlierApps?: readonly string[]
   /** its data stays in its buckets; `writers` are the workers that may write to the destination */
   readonly direct?: DirectView
   readonly error?: JobError

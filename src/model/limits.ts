@@ -46,6 +46,14 @@ export const LIMITS = {
   predecessors: 100,
   /** Chunks | job | Rejected */
   chunksPerJob: 1_000_000,
+  /** Chunks over its life; the limit above applies to those that it still holds | open job | `NS_E_TOO_LARGE` */
+  chunksPerOpenJob: 1_000_000_000,
+  /** Chunks added at once | call | Rejected */
+  addedChunks: 10_000,
+  /** Key of a chunk | chunk | Rejected */
+  chunkKeyChars: 255,
+  /** Consumed results that are kept, and can still be revoked | open job | The oldest are released */
+  consumedResults: 10_000,
   /** Directories | task input or job output | `NS_E_TOO_LARGE` */
   directories: 1_000_000,
   /** Task specification | task | `NS_E_TOO_LARGE` */
@@ -61,7 +69,7 @@ export const LIMITS = {
   /** Definition as JSON, without the file list | job | `NS_E_TOO_LARGE` */
   jobChars: 4 * 1024 * 1024,
   /** Replaced apps, which the receipt lists | job | `NS_E_JOB_STATE` */
-  appsPerJob: 16,
+  appsPerJob: 1000,
   /** Changes of limits or verification | job | `NS_E_CONFIG` */
   jobRevisions: 100,
   /** App files | app | `NS_E_TOO_LARGE` */

@@ -20,14 +20,20 @@ export function coverageOf(
   total: number,
   first = 0
 ): Pick<PartialResult, 'chunks' | 'missing'> {
-  const missing: [number, number][] = []
-  for (let index = first; index < first + total; index++) {
-    if (done.has(index)) continue
-    const last = missing.at(-1)
-    if (last?.[1] === index - 1) last[1] = index
-    else missing.push([index, index])
+  function* missing(): Generator<number> {
+    for (let index = first; index < first + total; index++) if (!done.has(index)) yield index
   }
-  return { chunks: { total, done: done.size }, missing }
+  return { chunks: { total, done: done.size }, missing: chunkRangesOf(missing()) }
+}
+
+export function chunkRangesOf(ascending: Iterable<number>): readonly ChunkRange[] {
+  const ranges: [number, number][] = []
+  for (const index of ascending) {
+    const last = ranges.at(-1)
+    if (last?.[1] === index - 1) last[1] = index
+    else ranges.push([index, index])
+  }
+  return ranges
 }
 
 const MAX_SHOWN_RANGES = 50

@@ -29,6 +29,10 @@ export interface ChunkRef extends BlobRef {
   readonly origin?: ChunkOrigin
   /** without an origin: the index of its source file, if the job has several */
   readonly file?: number
+  /** the name under which it was added to an open job */
+  readonly key?: string
+  /** no worker's reputation is enough to accept its result */
+  readonly mustCheck?: true
 }
 
 /** True for a chunk that cannot run yet, because its bytes are still only in the input file. */

@@ -10,6 +10,7 @@ export function inputPathOf(
   { source, partitioner }: JobSpec,
   { index, input }: { readonly index: number; readonly input: ChunkRef }
 ): string | undefined {
+  if (input.key !== undefined) return input.key
   if (isBuiltin(partitioner, 'params')) return undefined
   if (isBuiltin(partitioner, 'passthrough')) return source[index]?.path
   return source[source.length === 1 ? 0 : (input.origin?.file ?? input.file ?? -1)]?.path

@@ -178,7 +178,7 @@ function draw(value: Draw): void {
 /** Checks structure only, not signatures. */
 function evidence(field: string, value: Evidence): void {
   jobId(`${field}.jobId`, value.jobId)
-  integer(`${field}.chunk`, value.chunk, LIMITS.chunksPerJob - 1)
+  integer(`${field}.chunk`, value.chunk, LIMITS.chunksPerOpenJob - 1)
   text(`${field}.coordinator`, value.coordinator, NAME_CHARS)
   for (const name of ['inputHash', 'appHash', 'paramsHash', 'specHash'] as const)
     bytes(`${field}.${name}`, value[name], 32)
@@ -382,7 +382,7 @@ function jobId(field: string, value: string): void {
 function attempt(field: string, value: Attempt | undefined): void {
   const { jobId: job, chunk, epoch } = required(field, value)
   jobId(field, job)
-  integer(field, chunk, LIMITS.chunksPerJob - 1)
+  integer(field, chunk, LIMITS.chunksPerOpenJob - 1)
   integer(field, epoch, EPOCHS)
 }
 

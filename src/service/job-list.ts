@@ -88,6 +88,14 @@ export class JobList {
       })
   }
 
+  /** @throws NS_E_JOB_STATE for a draft or a command job */
+  partitioned(user: User, id: string): Order {
+    const { order, job } = this.get(user, id)
+    if (job !== undefined && job.isCommandJob !== true) return order
+    const [what, remedy] = job ? ['a command job', 'control it where it runs'] : ['a draft', 'run it first']
+    throw new NightshiftError('NS_E_JOB_STATE', `job ${order.id} is ${what}`, { remedy })
+  }
+
   /** The app of a partitioned job. */
   appOf(id: string): Block {
     return this.#jobs.submitted(id).spec.app

@@ -4,7 +4,7 @@ import { inputNotUploaded, type AuthorizationCheck } from '../coordinator/io/sub
 import { Limiter } from '../util/limits/limiter.ts'
 import { kindOf } from '../model/address.ts'
 import { NightshiftError } from '../model/errors.ts'
-import type { AssemblyChange, JobSettings, Submission } from '../model/job.ts'
+import type { AssemblyChange, JobSettings, JobUpdate, Submission } from '../model/job.ts'
 import { LIMITS } from '../model/limits.ts'
 import type { Clock, Random, Store } from '../model/services.ts'
 import { newJobId } from '../model/task.ts'
@@ -126,6 +126,12 @@ export class Orders {
   /** Estimates a job's cost and duration without storing or starting it. */
   async plan(user: User, wanted: OrderChange, chunks: number | undefined, signal: AbortSignal): Promise<JobPlan> {
     return await this.#plan(await this.#orderOf(user, wanted, newJobId(this.#context.random)), chunks, signal)
+  }
+
+  /** What a job would run, with its template applied and its blocks pinned. */
+  async resolve(user: User, wanted: OrderChange): Promise<Pick<Order, 'app' | 'params'>> {
+    const { app, params } = await this.#orderOf(user, wanted, newJobId(this.#context.random))
+    return { app: await this.#context.catalog.resolve(user, app, 'app'), params }
   }
 
   /** Estimates a draft's cost and duration. */
@@ -309,17 +315,27 @@ export class Orders {
   }
 
   /** Changes the settings of an unfinished job or a draft. */
-  async update(user: User, id: string, settings: JobSettings, requireRight?: AuthorizationCheck): Promise<OrderedJob> {
+  async update(
+    user: User,
+    id: string,
+    { app, ...settings }: JobUpdate,
+    requireRight?: AuthorizationCheck
+  ): Promise<OrderedJob> {
     const { order, job } = this.#list.get(user, id)
     requireOwn(user, order)
-    if (job === undefined) return await this.change(user, id, { config: settings }, requireRight)
+    if (job === undefined) return await this.change(user, id, { config: settings, ...(app && { app }) }, requireRight)
     if (job.isCommandJob === true)
       throw new NightshiftError(
         'NS_E_JOB_STATE',
         `the settings of job ${order.id} belong to the program that runs it`,
         { remedy: 'stop that, and run it again with the new options and --resume, which skips the finished commands' }
       )
-    await this.#context.jobs.update(order.id, settings, requireRight)
+    const { jobs, catalog } = this.#context
+    if (app !== undefined) {
+      this.#list.checkQuota(order)
+      await jobs.updateApp(order.id, await catalog.resolve(user, app, 'app'), requireRight)
+    }
+    await jobs.update(order.id, settings, requireRight)
     return await this.#noteSettings(user, order.id, settings)
   }
 
@@ -400,7 +416,7 @@ export class Orders {
 }
 
 /** Administrators can see other users' jobs but not change them. */
-function requireOwn(user: User, order: Order): void {
+export function requireOwn(user: User, order: Order): void {
   if (order.user === user.id) return
   throw new NightshiftError('NS_E_FORBIDDEN', `only ${order.user} may change job ${order.id}`, {
     remedy: 'create a job of your own'

@@ -12,6 +12,7 @@ import { JobList } from './job-list.ts'
 import type { JobSource } from './job-source.ts'
 import { JoinCodes } from './join-codes.ts'
 import { JoinTokens } from './join-tokens.ts'
+import { OpenJobs } from './open-jobs.ts'
 import { Orders } from './orders.ts'
 import { Pipelines } from './pipelines.ts'
 import type { Pools } from './pools/pools.ts'
@@ -98,6 +99,7 @@ export interface Service extends ServiceParts {
   readonly page: LabPage
   readonly templates: Templates
   readonly orders: Orders
+  readonly openJobs: OpenJobs
   readonly jobList: JobList
   readonly pipelines: Pipelines
   /** apps and engines */
@@ -167,6 +169,7 @@ export async function openService(
     page: await LabPage.open({ store, jobList, coordinator }),
     templates,
     orders,
+    openJobs: new OpenJobs({ jobs, access: coordinator.openJobs, list: jobList, orders, rights }),
     jobList,
     pipelines: new Pipelines({ jobs, list: jobList, log }),
     catalog,

@@ -113,6 +113,7 @@ export class JobReceiptCheck {
   readonly #tree = new MerkleTree()
   readonly #batches = new BatchesCheck(this.problems)
   #text = ''
+  #lastChunk = -1
   /** the apps of the job, the last one at the end */
   apps: readonly RecipeApp[] = []
   /** decided chunks by app index */
@@ -202,7 +203,10 @@ export class JobReceiptCheck {
       this.problems.add(where, line)
       return
     }
-    if (line.chunk !== index) this.problems.add(where, `its line says it is chunk ${line.chunk}`)
+    const isInOrder = line.chunk > this.#lastChunk && line.chunk <= index + (statement.released ?? 0)
+    if (line.chunk !== index && !(isInOrder && statement.released !== undefined))
+      this.problems.add(where, `its line says it is chunk ${line.chunk}`)
+    this.#lastChunk = line.chunk
     this.sums.addChunk(line)
     const before = this.problems.count
     const { app = 0, revoked = [] } = line

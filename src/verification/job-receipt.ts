@@ -38,6 +38,8 @@ export const JobStatementSchema = Type.Object(
     decided: Count,
     failed: Count,
     outputs: Count,
+    /** consumed chunks that an open job has released. They have no lines, and count in no sum of the lines */
+    released: Type.Optional(Count),
     /** of all outputs, see `resultHash` */
     outputsHash: Sha256,
     executions: Count,

@@ -2,7 +2,7 @@ import { type Static, type TOptional, type TSchema, Type } from '@sinclair/typeb
 import { kindOf } from '../../model/address.ts'
 import { DataLocationSchema, ParamsSchema } from '../../model/block.ts'
 import { FileRefSchema } from '../../model/files.ts'
-import { JobName, Predecessors, SubmissionSchema, type JobView } from '../../model/job.ts'
+import { ABORT_AFTER, JobName, Predecessors, SubmissionSchema, type JobView } from '../../model/job.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { JOB_ID_PATTERN } from '../../model/task.ts'
 import type { Order, OrderChange, OrderedJob } from '../../service/stored-order.ts'
@@ -190,6 +190,15 @@ const Config = Type.Object(
 
 /** What can be changed after a job has started. */
 export const SettingsInput = Type.Object(pick(settings, CHANGEABLE_SETTINGS), { additionalProperties: false })
+
+export const StopQuery = Type.Object({
+  after: Type.Optional(
+    Type.Union(
+      ABORT_AFTER.map(after => Type.Literal(after)),
+      { description: 'checks: finished runs are checked and paid first; runs: running tasks finish too' }
+    )
+  )
+})
 
 const LOCATION_HELP =
   '"s3", "gcs" or "azure" with the params bucketName, name (a file, a directory/ or a pattern), secretId, and for S3 ' +

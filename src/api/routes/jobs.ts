@@ -7,7 +7,7 @@ import { clientDisconnectSignal, SHORT_BODY_BYTES, allowLargeBodies } from '../s
 import { streamJsonList } from '../json-list.ts'
 import { ReadQueues } from '../user-queues.ts'
 import { ParamsSchema } from '../../model/block.ts'
-import { ABORT_AFTER, Predecessors } from '../../model/job.ts'
+import { Predecessors } from '../../model/job.ts'
 import type { OrderChange, OrderedJob } from '../../service/stored-order.ts'
 import type { User } from '../../service/records.ts'
 import type { Service } from '../../service/service.ts'
@@ -39,18 +39,10 @@ import {
   PlanInput,
   publishedJob,
   SettingsInput,
-  statesNamed
+  statesNamed,
+  StopQuery
 } from './job-schemas.ts'
 import { signedFileUrls } from './signed-urls.ts'
-
-const AbortQuery = Type.Object({
-  after: Type.Optional(
-    Type.Union(
-      ABORT_AFTER.map(after => Type.Literal(after)),
-      { description: 'checks: finished runs are checked and paid first; runs: running tasks finish too' }
-    )
-  )
-})
 
 const LONG = ['params', 'config', 'dataSource', 'dataDestination'] as const
 const ListedJob = Type.Composite([Type.Omit(JobSchema, LONG), Type.Partial(Type.Pick(JobSchema, LONG))])
@@ -76,6 +68,13 @@ const NewName = Type.Object({
   name: Type.Optional(Type.String({ maxLength: 200 })),
   jobName: Type.Optional(Type.String({ maxLength: 200 }))
 })
+const Update = Type.Object(
+  {
+    ...SettingsInput.properties,
+    app: Type.Optional(Type.String({ maxLength: 160, description: 'runs the chunks that have not begun' }))
+  },
+  { additionalProperties: false }
+)
 const Retry = Type.Object({
   ...SettingsInput.properties,
   app: Type.Optional(Type.String({ maxLength: 160, description: 'a fixed app; chunks that are done are kept' })),
@@ -237,9 +236,9 @@ export function jobRoutes(server: Routes, service: Service): void {
   )
   verb(
     'abort',
-    { summary: 'Stop a job, or delete one that never ran', querystring: AbortQuery, response: GenericResponse },
+    { summary: 'Stop a job, or delete one that never ran', querystring: StopQuery, response: GenericResponse },
     async ({ user, params, query }) => {
-      await orders.abort(user, params.id, (query as Static<typeof AbortQuery>).after)
+      await orders.abort(user, params.id, (query as Static<typeof StopQuery>).after)
       return DONE
     }
   )
@@ -253,14 +252,7 @@ export function jobRoutes(server: Routes, service: Service): void {
   )
   server.post(
     '/jobs/:id/update',
-    {
-      schema: {
-        summary: 'Change the settings of an unfinished job',
-        params: ById,
-        body: SettingsInput,
-        response: JobReply
-      }
-    },
+    { schema: { summary: 'Change the settings of an unfinished job', params: ById, body: Update, response: JobReply } },
     async request =>
       reply(request, await orders.update(request.user, request.params.id, request.body, people.accessCheck(request)))
   )

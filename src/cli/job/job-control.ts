@@ -10,15 +10,29 @@ import { type SettingOptions, settingsIn } from './job-options.ts'
 import type { WaitCommand } from './job-wait.ts'
 import { endedMapJob, findMapJob } from './map-jobs.ts'
 import { settingText } from '../../model/job-history.ts'
+import type { Nightshift } from '../../sdk/client/nightshift.ts'
 
-export async function update(id: string, command: CommandOptions & SettingOptions): Promise<void> {
+interface AppOptions {
+  readonly app?: string
+  readonly hidden?: boolean
+}
+
+async function uploadedApp(client: Nightshift, id: string, { app, hidden }: AppOptions): Promise<string | undefined> {
+  if (app === undefined) return undefined
+  return await (await import('../../sdk/jobs/prepare-job.ts')).uploadApp(TERMINAL, client, app, id, { hidden })
+}
+
+export async function update(id: string, command: CommandOptions & SettingOptions & AppOptions): Promise<void> {
   const settings = settingsIn(command)
   const values = Object.entries(settings).map(([name, value]) => `${name} ${settingText(value)}`)
-  if (values.length === 0)
+  if (values.length === 0 && command.app === undefined)
     throw new NightshiftError('NS_E_USAGE', 'no setting to change was given', {
       remedy: 'add an option such as --budget; --help lists them'
     })
-  const job = await (await findCoordinator(command.data)).jobs.update(id, settings)
+  const client = await findCoordinator(command.data)
+  const app = await uploadedApp(client, id, command)
+  const job = await client.jobs.update(id, { ...settings, app })
+  if (app !== undefined) values.push(`the app ${job.app} for chunks that have not begun`)
   const text = jobEnded(job.state)
     ? `job ${job.id} has ended; runs that differed are paid if they agree under ${values.join(', ')}`
     : `job ${job.id} now has ${values.join(', ')}`
@@ -58,11 +72,9 @@ async function abortMapJob(local: JobDirectory, data: string | undefined): Promi
   return jobEnded(job.state) ? job : await (await findCoordinator(data)).jobs.abort(job.id)
 }
 
-export interface RetryCommand extends WaitCommand, SettingOptions {
-  readonly app?: string
+export interface RetryCommand extends WaitCommand, SettingOptions, AppOptions {
   readonly assembler?: string
   readonly param?: readonly string[]
-  readonly hidden?: boolean
   readonly detach?: boolean
 }
 
@@ -85,10 +97,7 @@ export async function retry(id: string, command: RetryCommand, env: NodeJS.Proce
   }
   const params = param === undefined ? undefined : (await import('../../sdk/jobs/params.ts')).retryParams(param)
   const client = await findCoordinator(data)
-  const fixedApp =
-    app === undefined
-      ? undefined
-      : await (await import('../../sdk/jobs/prepare-job.ts')).uploadApp(TERMINAL, client, app, id, command)
+  const fixedApp = await uploadedApp(client, id, command)
   const job = await client.jobs.retry(id, fixedApp, { assembler, params, ...settings })
   const { total, done } = job.chunks
   const again = done < total ? `, ${total - done} run again with ${job.app}` : ''

@@ -3,6 +3,7 @@ import { amountText, LiveText, ProgressThrottle, progressBar } from '../progress
 import { colours, completeHints, escapeControls, say } from '../output.ts'
 import { formatDuration, roundedAmount } from '../../util/format.ts'
 import { jobStatusText } from '../../model/labels.ts'
+import { progressText } from '../../model/open-job.ts'
 
 /** Shows a job's progress on stderr: as one live block on a terminal, else as few lines. */
 export class JobProgress {
@@ -45,18 +46,21 @@ export class JobProgress {
 
 function progressBlock(job: JobView): string {
   const { total, done } = job.chunks
-  return `${colours.bold(job.name)}  ${colours.dim(job.id)}\n${progressBar(done, total)}  ${progressLine(job)}`
+  const bar = job.open?.isClosed === false ? '' : `${progressBar(done, total)}  `
+  return `${colours.bold(job.name)}  ${colours.dim(job.id)}\n${bar}${progressLine(job)}`
 }
 
 function progressLine(job: JobView): string {
   const { total, done, failed: lost } = job.chunks
+  const isOpen = job.open?.isClosed === false
   const parts = [
     jobStatusText(job),
-    total > 0 ? `${done}/${total} chunks` : '',
+    isOpen ? progressText(job) : '',
+    total > 0 && !isOpen ? `${done}/${total} chunks` : '',
     lost > 0 ? `${lost} failed` : '',
-    job.rate > 0 ? `${job.rate}/s` : '',
+    job.rate > 0 && !isOpen ? `${job.rate}/s` : '',
     job.step === undefined ? '' : amountText(job.step.bytes, job.step.total, job.step.bytesPerSecond),
-    job.state === 'RUNNING' ? timeLeft(job) : '',
+    job.state === 'RUNNING' && !isOpen ? timeLeft(job) : '',
     job.cost === '0' ? '' : `${roundedAmount(job.cost)} BYC`,
     completeHints(job.reason?.text ?? '')
   ]

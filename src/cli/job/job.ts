@@ -4,7 +4,7 @@ import { followLogs } from '../../sdk/client/follow.ts'
 import type { LogLine } from '../../coordinator/io/job-logs.ts'
 import type { AttemptView } from '../../coordinator/access/chunks.ts'
 import type { Incident } from '../../coordinator/state.ts'
-import type { JobView } from '../../model/job.ts'
+import { ABORT_AFTER, type JobView } from '../../model/job.ts'
 import { queryOf, noteCoordinatorOffline } from '../connection.ts'
 import { findCoordinator } from '../../sdk/client/connect.ts'
 import {
@@ -33,6 +33,7 @@ import { withLocalPaths } from '../../sdk/jobs/local-paths.ts'
 import { type Dispute } from '../../model/comparison.ts'
 import { checkRows } from '../../model/coverage.ts'
 import { describeDifference } from '../../model/difference-text.ts'
+import { progressText } from '../../model/open-job.ts'
 
 /** Bounded by the maximum setTimeout delay. */
 const SECONDS = numberIn(0, 2_147_483)
@@ -93,7 +94,31 @@ export function define(job: Command, run: Run): void {
     )
     .option('--input', 'with --chunk: download its input (data.bin) and parameters')
     .action(run(lazyAction(async () => (await import('./job-get.ts')).getJob)))
-  withSettings(command('update <id>', 'change the settings of an unfinished job')).action(run(update))
+  const feed = async () => await import('./job-feed.ts')
+  command('add <id> <file...>', 'add a chunk to an open job for each file, whose name is its key')
+    .option('--check', "never accept these results on a worker's reputation alone")
+    .option('--hidden', 'also send hidden files to untrusted workers')
+    .action(run(lazyAction(async () => (await feed()).addFiles)))
+  command('results <id>', 'print accepted results, revocations and failed chunks as NDJSON')
+    .option('-f, --follow', 'wait for more until the job ends')
+    .option('--cursor <n>', 'start after the line that had this cursor', parseNonNegativeInt)
+    .option('--consume', 'for an open job: print only what is new, and let the coordinator release it later')
+    .action(run(lazyAction(async () => (await feed()).printResults)))
+  command('close <id>', 'tell an open job that no more chunks come').action(
+    run(lazyAction(async () => (await feed()).closeOpenJob))
+  )
+  command('finish <id>', 'start nothing new, and complete the job with what is computed')
+    .addOption(
+      new Option(
+        '--after <what>',
+        'runs: let running tasks finish; results: wait for no check; default checks'
+      ).choices(ABORT_AFTER)
+    )
+    .action(run(lazyAction(async () => (await feed()).finishEarly)))
+  withSettings(command('update <id>', 'change the settings of an unfinished job'))
+    .option('--app <dir|tag>', 'run the chunks that have not begun with this app')
+    .option('--hidden', "also send the app's hidden files to untrusted workers")
+    .action(run(update))
   command('pause <id>', 'let running work finish, and start nothing new').action(run(pause))
   command('resume <id>', 'continue a paused job').action(run(resume))
   command('abort <id>', 'cancel a job and release its unspent budget; its accepted results are kept').action(run(abort))
@@ -169,6 +194,9 @@ async function describe(id: string, command: CommandOptions): Promise<void> {
     ['input', job.inputFrom === undefined ? undefined : `the output of ${job.inputFrom}`],
     ...(job.reuse === undefined ? [] : reuseLines(job.reuse)).map(text => ['reuse', text] as const),
     ['blocks', `${job.partitioner} → ${job.app} → ${job.assembler}`],
+    ['earlier app', job.earlierApps?.join(', ')],
+    ['open', job.open?.isClosed === false ? `${progressText(job)}; ${job.open.wanted} more chunks wanted` : undefined],
+    ['found', job.found === undefined ? undefined : `in chunk ${job.found}`],
     ['chunks', `${chunks.done} done, ${chunks.active} active, ${chunks.failed} failed, ${chunks.total} in all`],
     ...checkRows(job.verification, job.chunks.done),
     ['confidence', confidenceOf(job)],

@@ -47,6 +47,10 @@ export async function viewChunk(io: CoordinatorIo, record: JobRecord, index: num
   const { id, chunkCount } = record
   await io.flushed()
   const chunk = await CHUNKS.get(io.store, [id, index])
+  if (chunk === undefined && index < chunkCount && record.open !== undefined)
+    throw new NightshiftError('NS_E_JOB_STATE', `chunk ${index} of job ${id} was consumed, and is released`, {
+      remedy: 'use the copy that its consumer has kept'
+    })
   if (chunk === undefined)
     throw new NightshiftError(
       'NS_E_USAGE',
@@ -127,6 +131,8 @@ export class ChunkWatch {
   async poll(): Promise<readonly number[] | undefined> {
     const { record, chunks, active, needsAttempt, freshFrom } = this.#job
     const { state } = record
+    // it may have had a billion chunks
+    if (record.open !== undefined) return this.#polls++ === 0 ? undefined : []
     const open = [...active, ...needsAttempt]
     const changes: number[] = []
     const note = (index: number, step: number): void => {

@@ -13,6 +13,7 @@ import type { Donation, Incident } from '../state.ts'
 import { ContentAccess } from './content.ts'
 import { EphemeralAccess } from './ephemeral.ts'
 import { JobAccess } from './jobs.ts'
+import { OpenJobAccess } from './open-jobs.ts'
 import { LedgerAccess } from './ledger.ts'
 import { isNewer, versionOfAgent } from '../../model/versions.ts'
 import { findWorker } from '../reports/find-worker.ts'
@@ -30,6 +31,7 @@ export type CommandWork = Pick<MachineView, 'running' | 'accepted'>
 /** The HTTP API's facade over a coordinator. Queries return views, never raw state; commands resolve once durable. */
 export class CoordinatorAccess {
   readonly jobs: JobAccess
+  readonly openJobs: OpenJobAccess
   readonly ledger: LedgerAccess
   readonly blocks: BlockRegistry
   readonly content: ContentAccess
@@ -43,6 +45,7 @@ export class CoordinatorAccess {
   constructor(io: CoordinatorIo, commandsOn: (peer: string) => CommandWork = () => ({ running: 0, accepted: 0 })) {
     this.#commandsOn = commandsOn
     this.jobs = new JobAccess(io)
+    this.openJobs = new OpenJobAccess(io, this.jobs)
     this.ledger = new LedgerAccess(io)
     this.blocks = io.blocks
     this.content = new ContentAccess(io)

@@ -47,12 +47,13 @@ import { type Chunk, chunksAt, type Job, type JobRecord } from '../job-state.ts'
 import { COORDINATOR_DISK_FULL } from '../scheduling/filters.ts'
 import { CHUNKS } from '../tables.ts'
 import { type AttemptView, attemptViews, chunkProfile, type ChunkView, ChunkWatch, viewChunk } from './chunks.ts'
-import { acceptedResults, idsOfChangedJobs, JobChangeSignal, linesOfJob, viewsOfJob } from './job-feeds.ts'
+import { acceptedResults, idsOfChangedJobs, linesOfJob, viewsOfJob } from './job-feeds.ts'
 import { type JobFiles, storedFiles } from './job-files.ts'
 import { planReuse } from '../io/reuse.ts'
 import { awaitedFault } from '../passing-faults.ts'
 import type { AbortAfter } from '../../model/job.ts'
 import { MAX_STOP_MS } from '../job-stop.ts'
+import { JobChangeSignal } from './job-change-signal.ts'
 
 /** How long to wait for a pending receipt. */
 const RECEIPT_TIMEOUT_MS = 60_000
@@ -223,6 +224,17 @@ export class JobAccess {
 
   async setPaused(jobId: string, isPaused: boolean, user?: string): Promise<void> {
     await this.#io.request({ kind: isPaused ? 'pause' : 'resume', jobId, user })
+  }
+
+  /** Gives the chunks that have not begun to another app. */
+  async updateApp(id: string, app: string, requireRight?: AuthorizationCheck): Promise<void> {
+    const job = this.#find(id)
+    const replacement = await resolveReplacementApp(this.#io, job, app)
+    requireRight?.()
+    if (replacement === undefined) return
+    const update = { kind: 'update', jobId: job.record.id, update: { settings: {} }, replacement } as const
+    const bytes = job.record.failed * CHUNK_BYTES + JSON.stringify([job.record.spec, replacement]).length
+    await this.#io.reserve.record(bytes, async () => await this.#io.request(update))
   }
 
   /** Changes the settings of an unfinished job. */

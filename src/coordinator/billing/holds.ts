@@ -121,9 +121,9 @@ function raiseHolds(turn: Turn, job: Job, targets: readonly (AttemptContext & { 
 /** Records a new amount of an attempt's hold, and the run time that it covers. */
 function setHeld(turn: Turn, { job, chunk, attempt }: AttemptContext, price: bigint): void {
   const { price: ceiling, mostMs = 1 } = termsOf(attempt)
-  const isRunning = job.runningHolds.delete(attempt)
+  const isJobRunning = job.runningHolds.delete(attempt)
   Object.assign(attempt, cappedPay({ price: ceiling, mostMs }, price))
-  if (isRunning) job.runningHolds.add(attempt)
+  if (isJobRunning) job.runningHolds.add(attempt)
   turn.saveChunk(job, chunk)
 }
 

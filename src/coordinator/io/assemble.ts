@@ -46,6 +46,8 @@ interface AssembleContext {
 /** Assembles the decided results and stores the output with its file list. Failed chunks contribute no files. */
 export async function assembleJob(io: CoordinatorIo, job: Job, signal: AbortSignal): Promise<Assembled> {
   const { record } = job
+  const isEmpty = (record.open ?? record.leftOut) !== undefined && record.verified === (record.open?.released ?? 0)
+  if (isEmpty) return { outputs: 0, resultBytes: 0, warnings: [] }
   await io.storage.of(job).flush(signal)
   return await assembleResults(io, job, resultSet(io, job), signal, async files => {
     // the user may be downloading results that are also output files

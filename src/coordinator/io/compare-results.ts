@@ -11,9 +11,10 @@ import { compareSettingsOf } from '../../model/job-comparison.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { engineLimits } from './run-engine.ts'
 import { runBlock } from './run-block.ts'
-import { appLimits } from '../scheduling/task.ts'
+import { appLimits, specOfApp } from '../scheduling/task.ts'
 import type { CoordinatorEffect } from '../effects.ts'
 import { blobInputs } from '../../data/blocks/task-inputs.ts'
+import { currentAppIndex } from '../job-app.ts'
 
 /** Starting the comparator may take longer than a very short task. */
 const MIN_TIMEOUT_S = 60
@@ -53,11 +54,13 @@ async function withContent(store: ChunkStore, files: readonly FileRef[]): Promis
 
 function throughSandbox(
   io: CoordinatorIo,
-  { record: { id, spec } }: Job,
+  { record, chunks }: Job,
   chunk: number,
   printed: ReturnType<CoordinatorIo['locks']['openStep']>,
   signal: AbortSignal
 ): ThroughSandbox | string {
+  const { id } = record
+  const spec = specOfApp(record.spec, chunks[chunk]?.app ?? currentAppIndex(record.spec))
   const { platform } = spec.app.manifest
   if (!hasShell(platform)) return `an app on ${platform} has no shell`
   if (!io.executors.has(platform)) return `this coordinator has no platform ${platform}`

@@ -28,6 +28,7 @@ import { acquireUserPermit } from './user-permits.ts'
 import { logIgnoredFiles } from './compare-results.ts'
 import { rest } from '../../util/time-slicing.ts'
 import { checkClaim } from './check-claim.ts'
+import { readConsumed } from './consumed-events.ts'
 
 /** Concurrent steps per user and kind. Each holds data in memory while it waits for a slow server or a sandbox. */
 const STEP_CONCURRENCY = { 'fetch-input': 16, deliver: 16, partition: 8, ingest: 8, assemble: 8 } as const
@@ -50,6 +51,8 @@ export class EffectRunner {
   readonly #steps = new Map<string, AbortController>()
   /** running result fetches and their keys */
   readonly #fetches = new Map<AbortController, string>()
+  /** open jobs whose consumed events are being read */
+  readonly #releasing = new Set<string>()
   readonly #checkpoints: CheckpointTransfers
   readonly #work = new Set<Promise<void>>()
   readonly #closing = new AbortController()
@@ -206,6 +209,9 @@ export class EffectRunner {
           if (!signal.aborted) io.post({ kind: 'paid-read', jobId: effect.jobId, read })
         })
         break
+      case 'read-consumed':
+        this.#readConsumed(effect)
+        break
       case 'fetch-results':
         this.#fetchResults(effect)
         break
@@ -232,6 +238,17 @@ export class EffectRunner {
       return this.#startLimitedStep(effect, async (job, signal) => await ingestJob(io, job, signal))
     this.#startStep(effect.jobId, async (_, signal) => await direct.input.feed(signal))
     this.#startStep(effect.jobId, async (_, signal) => await direct.drain(signal))
+  }
+
+  #readConsumed({ jobId, bytes }: Extract<CoordinatorEffect, { readonly kind: 'read-consumed' }>): void {
+    if (this.#releasing.has(jobId)) return
+    this.#startStep(jobId, async ({ record }) => {
+      this.#releasing.add(jobId)
+      const read = await readConsumed(this.#io, record, bytes).finally(() => this.#releasing.delete(jobId))
+      if (read === undefined) return
+      this.#io.post(read)
+      if (bytes !== undefined) this.#collectGarbage()
+    })
   }
 
   #fetchResults(effect: Extract<CoordinatorEffect, { readonly kind: 'fetch-results' }>): void {

@@ -117,6 +117,7 @@ function statementOf(
     seedHash: createHash('sha256').update(seed).digest('hex'),
     confidence: { asked: spec.config.confidence, ...(achieved === undefined ? {} : { achieved }) },
     ...sums.totals(),
+    released: record.open?.released || undefined,
     ...evidenceOf(record),
     workers: peers.map((peer, i) => ({
       peer,

@@ -56,7 +56,7 @@ export function requireJobQuota(
   let [own, others] = [parts, 0]
   for (const { record: other, chunks } of jobs.values()) {
     if (other.user === config.user || other.id === id) continue
-    const count = partsIn(other.spec.source) + chunks.length
+    const count = partsIn(other.spec.source) + Math.max(0, chunks.length - (other.open?.released ?? 0))
     if (other.user === user) own += count
     else others += count
   }

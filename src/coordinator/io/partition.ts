@@ -68,7 +68,7 @@ export async function partitionJob(io: CoordinatorIo, job: Job, run: number, sig
     signal.throwIfAborted()
     postPending()
     if (equal?.warning !== undefined) warnings.warn(equal.warning)
-    if (count === 0) throw noChunks('the partitioner made no chunk')
+    if (count === 0 && record.open === undefined) throw noChunks('the partitioner made no chunk')
     const notReused = await postReusedResults(io, job, { run, content, signal })
     const revisions = record.spec.revisions?.length ?? 0
     const task = await content.put(Buffer.from(JSON.stringify(taskOf(record.spec, count))), {
@@ -210,6 +210,8 @@ async function* jobChunks(
   content: StepContent,
   options: CutOptions
 ): AsyncGenerator<ChunkRef> {
+  const { source, partitioner } = job.record.spec
+  if (job.record.open !== undefined && source.length === 0 && !isBuiltin(partitioner, 'params')) return
   const direct = io.storage.direct(job)
   if (direct !== undefined || isListed(job.record)) {
     if (isListed(job.record) && job.record.spec.reuse !== undefined) await direct?.input.hashAll(options.signal)

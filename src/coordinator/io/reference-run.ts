@@ -16,7 +16,7 @@ import type { ResultToCheck } from '../effects.ts'
 import type { ReferenceOutcome, ResultsChecked } from '../events.ts'
 import { hex } from '../../util/hex.ts'
 import { chunkSeed } from '../scheduling/chunk-seed.ts'
-import { appLimits } from '../scheduling/task.ts'
+import { appLimits, chunkCountFor, specOfApp } from '../scheduling/task.ts'
 import type { Job, JobRecord } from '../job-state.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { fetchFiles } from './result-files.ts'
@@ -88,7 +88,8 @@ export async function runResultChecker(
   results: readonly ResultToCheck[],
   signal: AbortSignal
 ): Promise<ResultsChecked> {
-  const { id, spec } = job.record
+  const { id } = job.record
+  const spec = specOfApp(job.record.spec, job.chunks[index]?.app ?? 0)
   const content = io.locks.openStep(id, store)
   const unavailableAt = new Set<string>()
   const done = (found: Pick<ResultsChecked, 'verdict' | 'text' | 'comparison'>): ResultsChecked => ({
@@ -160,13 +161,13 @@ async function chunkTask(
   job: Job,
   index: number
 ): Promise<Pick<BlockRun, 'block' | 'input' | 'output' | 'env' | 'limits' | 'images'>> {
-  const { spec } = job.record
+  const spec = specOfApp(job.record.spec, job.chunks[index]?.app ?? 0)
   const input = job.chunks[index]?.input ?? { sha256: '', size: 0 }
   return {
     block: spec.app,
     input: { directory: 'TASK_DIR', files: await blobInputs([{ path: 'data.bin', ...input }], store) },
     output: 'TASK_RESULTS_DIR',
-    env: chunkEnvironment(job.record, index, input.sha256),
+    env: chunkEnvironment({ ...job.record, spec }, index, input.sha256),
     limits: appLimits(spec),
     images: spec.images
   }
@@ -181,7 +182,7 @@ export function chunkEnvironment(record: JobRecord, chunk: number, inputHash: st
     jobId: id,
     taskId: chunkTaskId({ jobId: id, chunk }),
     chunk,
-    chunkCount,
+    chunkCount: chunkCountFor(spec, chunkCount),
     seed: hex(chunkSeed(record, chunk, inputHash)),
     ...(ignoresPosition(spec) ? { hidesPosition: true } : {})
   }

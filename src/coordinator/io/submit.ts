@@ -79,6 +79,7 @@ export async function resolveJobRequest(
     config: withPeerIds(io, request.config)
   }
   checkDirect(spec)
+  checkOpen(io, spec)
   checkPlatforms(io, spec, user)
   const images = await resolveImages(io, blocksOf(spec), user)
   const params = {
@@ -124,6 +125,18 @@ export async function resolveJobRequest(
   }
 }
 
+function checkOpen({ state }: CoordinatorIo, { config, reuse }: JobSpec): void {
+  const isReusedOpen = state.jobs.get(reuse?.job ?? '')?.record.open !== undefined
+  if (reuse !== undefined && (config.open === true || isReusedOpen))
+    throw new NightshiftError('NS_E_CONFIG', 'results cannot be reused by an open job, or from one', {
+      remedy: 'leave out --reuse'
+    })
+  if (config.open === true && config.nameByInput === true)
+    throw new NightshiftError('NS_E_CONFIG', 'an open job cannot name its output after its input', {
+      remedy: 'leave out --name-by-input; "nightshift job results" gives the key of each result'
+    })
+}
+
 function checkDirect(spec: JobSpec): void {
   const lacking = spec.config.direct === true ? whyNotDirect(spec) : undefined
   if (lacking !== undefined)
@@ -146,7 +159,7 @@ export async function requireUnusedId(io: CoordinatorIo, id: string): Promise<vo
 }
 
 /**
- * Resolves and validates a retry's replacement app, and stores its task spec.
+ * Resolves and validates a replacement app, and stores its task spec.
  * @returns undefined if the job already runs exactly this app
  */
 export async function resolveReplacementApp(

@@ -5,7 +5,7 @@ import type { ChunkCount } from '../io/partition.ts'
 import { calibrationOf, estimateOf, p90Ms, paceOf, workMs } from '../scheduling/estimates.ts'
 import { obstacles } from '../scheduling/placement.ts'
 import { queuedJobClaims, machineMsLeft, measuredRuns, pendingChunks } from '../scheduling/work-left.ts'
-import { chunksAt, type Job } from '../job-state.ts'
+import { chunksAt, type Job, takesChunks } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import { slotsOf } from '../workers.ts'
 import { poolFact } from '../scheduling/pool-scans.ts'
@@ -16,7 +16,7 @@ import { poolFact } from '../scheduling/pool-scans.ts'
  */
 export function timeLeft(state: CoordinatorState, job: Job, now: number): number | undefined {
   const runMs = measuredRuns(job)?.mean
-  if (job.record.state !== 'RUNNING' || runMs === undefined) return undefined
+  if (job.record.state !== 'RUNNING' || runMs === undefined || takesChunks(job.record)) return undefined
   if (pendingChunks(job) === 0) return roundedUp(longestRunLeft(state, job, runMs, now))
   const speed = poolSpeed(state, job, now)
   if (speed === 0) return undefined
@@ -25,14 +25,17 @@ export function timeLeft(state: CoordinatorState, job: Job, now: number): number
 
 /** Slots of the eligible workers, weighted by their pace. */
 function poolSpeed(state: CoordinatorState, job: Job, now: number): number {
-  return poolFact(state, job, poolSpeed, () => {
-    let speed = 0
-    for (const worker of state.workers.values()) {
-      if (!job.live.explanations.has(worker.peer) && obstacles(state, job, worker, now).length === 0)
-        speed += slotsOf(worker) / paceOf(state, job, worker)
-    }
-    return speed
-  })
+  return poolFact(state, job, poolSpeed, () =>
+    eligibleWorkers(state, job, now).reduce((speed, worker) => speed + slotsOf(worker) / paceOf(state, job, worker), 0)
+  )
+}
+
+export function eligibleWorkers(state: CoordinatorState, job: Job, now: number): readonly WorkerView[] {
+  return poolFact(state, job, eligibleWorkers, () =>
+    [...state.workers.values()].filter(
+      worker => !job.live.explanations.has(worker.peer) && obstacles(state, job, worker, now).length === 0
+    )
+  )
 }
 
 /** A snapshot of the job queue, with the machine time ahead of each job. */

@@ -25,6 +25,10 @@ import { restrictionsOf } from '../verification/restrictions.ts'
 import { paidToOthers } from '../billing/funds.ts'
 import { lostMachinesWarning } from '../scheduling/lost-machines.ts'
 import { volunteerShareOf } from './volunteer-share.ts'
+import { rangesText } from '../../model/partial-result.ts'
+import { present } from '../../util/format.ts'
+import { appLabel } from '../job-app.ts'
+import { viewOpenJob } from './open-job.ts'
 
 function engineName(choice: EngineChoice): string {
   return 'builtin' in choice ? choice.builtin : `${choice.block.manifest.name}@${choice.block.manifest.version}`
@@ -51,6 +55,10 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
     ...(jobEnded(record.state) && !jobFinal(record) ? { canRetry: true } : {}),
     ...(record.history === undefined ? {} : { history: record.history }),
     ...reuseOf(record),
+    open: viewOpenJob(state, job, now),
+    found: record.found,
+    leftOut: record.leftOut,
+    earlierApps: record.spec.earlier?.map(({ app }) => appLabel(app)),
     ...(record.direct === undefined ? {} : { direct: record.direct }),
     settings: jobSettingsOf(record),
     createdAt: record.createdAt,
@@ -108,6 +116,7 @@ function warningsOf(state: CoordinatorState, job: Job, now: number): readonly st
     ...assemblerWarnings,
     ...destinationWarnings,
     ...missingChunks(record),
+    ...endNotices(record),
     ...[earlyFailureWarning(job), lostMachinesWarning(job), stopNotice(record)].filter(text => text !== undefined),
     ...checkpointWarnings(record),
     ...verificationWarnings(state, job, now)
@@ -115,10 +124,26 @@ function warningsOf(state: CoordinatorState, job: Job, now: number): readonly st
 }
 
 function stopNotice({ stopping }: JobRecord): string | undefined {
-  return stopping && 'it was aborted, and ends when the runs that it still wants are checked and paid'
+  const why = stopping?.finish === undefined ? 'it was aborted' : 'it is finishing'
+  return stopping && `${why}, and ends when the runs that it still wants are checked and paid`
 }
 
-function missingChunks({ id, state, failed, chunkCount, canRetry }: JobRecord): readonly string[] {
+function endNotices({ state, spec, found, open }: JobRecord): readonly string[] {
+  if (state !== 'COMPLETED') return []
+  const { until } = spec.config
+  const released = open?.released ?? 0
+  return present(
+    until !== undefined && found === undefined && `no result has a file that matches --until ${until}`,
+    released > 0 && `the output and the receipt are without the ${released} consumed results that were released`
+  )
+}
+
+function missingChunks({ id, state, failed, chunkCount, canRetry, leftOut }: JobRecord): readonly string[] {
+  if (state === 'COMPLETED' && leftOut !== undefined)
+    return [
+      `it was finished without ${leftOut.count} of ${chunkCount} chunks: ${rangesText(leftOut.ranges)}` +
+        (canRetry ? `; "nightshift job retry ${id}" runs them` : '')
+    ]
   if (state !== 'COMPLETED' || failed === 0) return []
   return [
     `${failed} of ${chunkCount} chunks failed, and the result is without them, as --allow-partial allows; ` +

@@ -5,12 +5,13 @@ import { notePaid } from '../billing/settlement.ts'
 import type { CoordinatorEvent } from '../events.ts'
 import type { Chunk, Job, JobRecord } from '../job-state.ts'
 import { resetChunk } from '../scheduling/attempts.ts'
-import { RESULTS } from '../tables.ts'
+import { isSought, publishResult, retractResult } from '../result-feed.ts'
 import type { Turn } from '../turn.ts'
 import { countCoverage } from '../verification/pipeline/coverage.ts'
 import { MAX_DISTRUSTED_WORKERS } from '../../model/job-settings.ts'
 import type { CoordinatorState } from '../state.ts'
 import { countReused, uncountAllReused } from '../job-counts.ts'
+import { FEED } from '../tables.ts'
 
 export function adoptResults(
   turn: Turn,
@@ -23,12 +24,13 @@ export function adoptResults(
   // its samples bound the errors in any part of its results; after a strike they would promise too much here
   const samples = earlier?.strikes === 0 ? earlier.samples : undefined
   for (const { index, files, coverage = 'unverified', ...result } of results) {
+    if (isSought(job, files) && coverage !== 'compared' && coverage !== 'trusted') continue
     const chunk: Chunk = { ...(job.chunks[index] as Chunk), ...result, state: 'DECIDED' }
     job.chunks[index] = chunk
     if (coverage === 'proven' && samples !== undefined) record.samples = samples
     countCoverage(job, chunk, coverage === 'proven' && samples === undefined ? 'unverified' : coverage)
     turn.saveChunk(job, chunk)
-    turn.write(RESULTS.put([record.id, index], files))
+    publishResult(turn, job, chunk, files)
     countReused(job, chunk)
     notePaid(turn.state, job, chunk)
     noteDismissed(turn.state, record, chunk)
@@ -50,13 +52,16 @@ function noteDismissed({ dismissed, self }: CoordinatorState, record: JobRecord,
 /** Undoes the adoptions of a partitioning that did not finish. */
 export function discardReused(turn: Turn, job: Job): void {
   const { record, chunks } = job
+  const { events: adopted = 0 } = record
   if (record.reused === undefined) return
   for (const chunk of chunks.filter(({ state }) => state === 'DECIDED')) {
     const pending = resetChunk(job, chunk)
     chunks[chunk.index] = pending
     turn.saveChunk(job, pending)
-    turn.write(RESULTS.delete([record.id, chunk.index]))
+    retractResult(turn, job, chunk)
   }
+  // a decided chunk forgets its place in the feed
+  for (let position = 0; position < adopted; position++) turn.write(FEED.delete([record.id, position]))
   uncountAllReused(job)
   delete record.reusedFromDismissed
   delete record.samples

@@ -33,6 +33,7 @@ import { recordEnd } from '../lost-time.ts'
 import { isAbsent } from './absence.ts'
 import { failedChunkRemedy } from '../remedies.ts'
 import { countFailed, indexOpenChunk } from '../job-counts.ts'
+import { publishFailure } from '../result-feed.ts'
 
 /** Finds an open attempt of this worker. A message about any other is stale. */
 export function findAttempt(
@@ -259,6 +260,7 @@ export function failChunk(turn: Turn, job: Job, chunk: Chunk, code: ReasonCode, 
     remedy: failedChunkRemedy(job.record, chunk, code)
   }
   countFailed(job, chunk)
+  publishFailure(turn, job, chunk)
   turn.saveChunk(job, chunk)
 }
 

@@ -17,6 +17,7 @@ import { workerPolicy } from '../worker-policy.ts'
 import { exclusionFrom } from '../verification/restrictions.ts'
 import { awaitedFault } from '../passing-faults.ts'
 import { hasShell } from '../../model/block.ts'
+import { LIMITS } from '../../model/limits.ts'
 
 /** A worker that is considered for a job. */
 export interface PlacementCandidate {
@@ -118,6 +119,9 @@ export const meetsRequirements: WorkerFilter = ({ state, job, worker, now }) => 
   const { platform, platform_config: settings } = job.record.spec.app.manifest
   if (settings.rules !== undefined && hasShell(platform) && worker.offer.followsRules !== true)
     why.push(reason('PLATFORM_NOT_OFFERED', 'the app sets platform_config.rules, which needs a newer Nightshift here'))
+  // workers up to 0.6, which lack this flag, take a higher chunk number for a protocol error
+  if (job.record.chunkCount > LIMITS.chunksPerJob && worker.offer.acceptsRandomRounding !== true)
+    why.push(reason('PLATFORM_NOT_OFFERED', 'a job with so many chunks needs a newer Nightshift here'))
   if (comparesByClass(job) && worker.offer.numericClass === '') {
     why.push(
       reason(

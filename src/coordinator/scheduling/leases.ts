@@ -27,11 +27,12 @@ import { queuedJobClaims } from './work-left.ts'
 import { LeaseCandidates } from './candidates.ts'
 import { poolFact } from './pool-scans.ts'
 import { grantCheckpoints } from '../checkpoints.ts'
-import { currentRevision } from './task.ts'
+import { currentRevision, replacedTaskOf } from './task.ts'
 import { chunkSeed } from './chunk-seed.ts'
 import { ignoresPosition } from '../../model/chunk-position.ts'
 import { machineTraits, pinnedCpus } from '../verification/machine-traits.ts'
 import { countExecution, indexOpenChunk } from '../job-counts.ts'
+import { useCurrentApp } from '../job-app.ts'
 
 /** A job that could lease chunks in this turn. */
 interface SchedulableJob extends WaitingJob {
@@ -155,6 +156,8 @@ export function lease(
   const billing = billingPolicy(turn.state, job, worker.peer)
   // with nothing to compare or pay, the worker may skip the commitment and reuse a warm process
   const isFastPath = verification === 'trusted' && !billing.usesEscrow
+  useCurrentApp(job, chunk)
+  const task = replacedTaskOf(job, chunk)?.task ?? job.task?.ref
   prepareVerification(turn, job, chunk, worker, verification)
   spendLease(turn, job, worker)
   chunk.epoch++
@@ -166,7 +169,7 @@ export function lease(
     ...(worker.network === undefined ? {} : { network: worker.network }),
     trusted: verification === 'trusted',
     ...(comparesByClass(job) ? { numericClass: workerClass(job, worker) } : {}),
-    ...currentRevision(job),
+    ...currentRevision(job, chunk),
     ...machineTraits(turn.state, job, worker),
     ...held,
     ...billing.attemptFields,
@@ -196,7 +199,7 @@ export function lease(
     lease: {
       attempt: id,
       incarnation: turn.state.incarnation,
-      spec: job.task === undefined ? undefined : refToWire(job.task.ref),
+      spec: task === undefined ? undefined : refToWire(task),
       input: refToWire(chunk.input),
       ...terms,
       chunkSeed: chunkSeed(job.record, chunk.index, chunk.input.sha256),

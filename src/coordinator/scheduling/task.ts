@@ -1,7 +1,7 @@
 import { gpuRequestOf } from '../../model/device-requirements.ts'
 import { type Block, type Manifest, secretsOf } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import type { JobSpec } from '../../model/job.ts'
+import type { EarlierApp, JobSpec } from '../../model/job.ts'
 import { LIMITS } from '../../model/limits.ts'
 import {
   type ContainerTask,
@@ -12,7 +12,7 @@ import {
   type TaskSpec
 } from '../../model/task.ts'
 import type { Attestation } from '../../verification/commitment.ts'
-import { type AttemptContext, idOf, type Job } from '../job-state.ts'
+import { type AttemptContext, type Chunk, idOf, type Job } from '../job-state.ts'
 import type { Reason } from '../../model/reasons.ts'
 import { textHash } from '../../verification/sealed-file.ts'
 import type { Attempt } from '../attempt.ts'
@@ -78,13 +78,21 @@ export function specOfRevision<T extends Pick<JobSpec, 'config' | 'revisions'>>(
 }
 
 /** What a new attempt records of the job's settings. */
-export function currentRevision({ record: { spec } }: Job): Pick<Attempt, 'revision'> {
-  return spec.revisions === undefined ? {} : { revision: spec.revisions.length }
+export function currentRevision(job: Job, chunk: Chunk): Pick<Attempt, 'revision'> {
+  const { revisions } = job.record.spec
+  return revisions === undefined ? {} : { revision: replacedTaskOf(job, chunk)?.revision ?? revisions.length }
+}
+
+/** Set for a chunk that had begun when its app was replaced. */
+export function replacedTaskOf({ record }: Job, { app = 0 }: Chunk): EarlierApp['last'] {
+  return record.spec.earlier?.[app]?.last
 }
 
 /** The hash of the task spec that an open attempt was given. */
-export function specHashOf({ record, task }: Job, { revision = 0 }: Attempt): string {
-  return record.spec.revisions?.[revision]?.specHash ?? task?.ref.sha256 ?? ''
+export function specHashOf(job: Job, chunk: Chunk, { revision = 0 }: Attempt): string {
+  const replaced = replacedTaskOf(job, chunk)
+  if (replaced?.revision === revision) return replaced.task.sha256
+  return job.record.spec.revisions?.[revision]?.specHash ?? job.task?.ref.sha256 ?? ''
 }
 
 export function taskHashOf(...args: Parameters<typeof taskOf>): string {
@@ -98,6 +106,11 @@ export function hitFormerLimit({ record: { spec } }: Job, { revision }: Attempt,
   return appLimits(specOfRevision(spec, revision))[limit] < appLimits(spec)[limit]
 }
 
+/** An open job has no final count, and its tasks must not change as it grows. */
+export function chunkCountFor({ config }: Pick<JobSpec, 'config'>, chunkCount: number): number {
+  return config.open === true ? 1 : chunkCount
+}
+
 /** The task spec that all of a job's chunks share and workers fetch. */
 export function taskOf(spec: Pick<JobSpec, 'app' | 'params' | 'config' | 'images'>, chunkCount: number): TaskSpec {
   const { container } = platformSettingsOf(spec.app, spec.images)
@@ -109,7 +122,7 @@ export function taskOf(spec: Pick<JobSpec, 'app' | 'params' | 'config' | 'images
     bundleKey: spec.app.hash,
     files: spec.app.files.map(({ path, size, sha256 }) => ({ path, size, sha256 })),
     params: JSON.stringify(spec.params.app),
-    chunkCount,
+    chunkCount: chunkCountFor(spec, chunkCount),
     ...(secretsOf(spec.app).length === 0 ? {} : { hasSecrets: true }),
     limits: appLimits(spec),
     ...(container === undefined
@@ -130,12 +143,14 @@ export function attestationOf(
   result: { readonly value: string; readonly exitCode: number }
 ): Attestation {
   const { job, chunk, attempt } = found
-  job.ran ??= provenanceHashesOf(taskOf(job.record.spec, job.record.chunkCount))
+  const { spec, chunkCount } = job.record
+  const { app = 0 } = chunk
+  const ran = ((job.ran ??= [])[app] ??= provenanceHashesOf(taskOf(specOfApp(spec, app), chunkCount)))
   return {
     inputHash: chunk.input.sha256,
     ...idOf(found),
-    ...job.ran,
-    specHash: specHashOf(job, attempt),
+    ...ran,
+    specHash: specHashOf(job, chunk, attempt),
     worker: attempt.worker,
     coordinator: self,
     resultHash: result.value,

@@ -2,7 +2,7 @@ import { compareClaims, type Claim } from '../../market/job-queue.ts'
 import { jobEnded } from '../../model/states.ts'
 import { Median } from '../../util/median.ts'
 import { plannedReplicas } from '../verification/policy.ts'
-import type { Job } from '../job-state.ts'
+import { type Job, takesChunks } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import { slotsOf } from '../workers.ts'
 import { paceOf, workMs } from './estimates.ts'
@@ -77,7 +77,8 @@ export function queuedJobClaims(state: CoordinatorState, now: number): readonly 
       user: job.record.user,
       userMs: userMs.get(job.record.user) ?? 0,
       priority: job.record.spec.config.priority ?? 0,
-      leftMs: machineMsLeft(job)
+      // its queue is short, but its work has no end
+      leftMs: takesChunks(job.record) ? Number.MAX_SAFE_INTEGER : machineMsLeft(job)
     }))
     .sort(compareClaims)
 }
@@ -91,7 +92,7 @@ export function executionsWanted(job: Job): number {
   return job.needsAttempt.size + freshChunks(job) * plannedReplicas(job)
 }
 
-/** True for a job that is paused, or on its way to an abort. */
+/** True for a job that is paused, or on its way to a stop. */
 export function isJobPaused({ record }: Job): boolean {
   return record.pausedAt !== undefined || record.stopping !== undefined
 }

@@ -27,7 +27,7 @@ export const jobHistory = Type.Array(
   object({
     at: number,
     user: text,
-    action: oneOf('update', 'pause', 'resume', 'retry', 'abort'),
+    action: oneOf('update', 'pause', 'resume', 'retry', 'abort', 'close', 'finish'),
     changes: Type.Optional(Type.Array(object({ name: text, from: Type.Optional(text), to: text })))
   })
 )

@@ -19,27 +19,9 @@ import {
   text,
   tuple,
   union,
-  units,
-  usage
+  units
 } from './fields.ts'
-
-const error = object({ code: text, message: text, remedy: optional(text) })
-
-const loss = {
-  machine: text,
-  cause: oneOf(
-    'WORKER_LOST',
-    'WORKER_STOPPED',
-    'EVICTED',
-    'SUPERSEDED',
-    'MEMORY_EXCEEDED',
-    'BAD_CHECKPOINT',
-    'UNFUNDED',
-    'FAILED',
-    'REJECTED'
-  ),
-  ms: number
-}
+import { lossFields, storedChunk, storedError } from './chunks.ts'
 
 const difference = optional(
   object({
@@ -86,7 +68,9 @@ const job = object({
   neverExpires: flag,
   isWaiting: flag,
   pausedAt: optional(number),
-  stopping: optional(object({ after: oneOf('results', 'checks', 'runs'), until: number })),
+  stopping: optional(
+    object({ after: oneOf('results', 'checks', 'runs'), until: number, finish: optional(oneOf('asked', 'found')) })
+  ),
   history: optional(jobHistory),
   canRetry: flag,
   keptBytes: optional(number),
@@ -107,7 +91,7 @@ const job = object({
   /** milliseconds by state */
   times: opaque,
   reason: optional(reasonRecord),
-  error: optional(error),
+  error: optional(storedError),
   budget: units,
   maxPrice: units,
   spent: units,
@@ -115,6 +99,20 @@ const job = object({
   backPay: optional(units),
   ownUncounted: list(tuple([text, units])),
   chunkCount: number,
+  events: optional(number),
+  open: optional(
+    object({
+      isClosed: flag,
+      cursor: number,
+      firstEvent: number,
+      released: number,
+      lastReleased: number,
+      bytes: number,
+      releasedBytes: number
+    })
+  ),
+  found: optional(number),
+  leftOut: optional(object({ count: number, ranges: list(tuple([number, number])) })),
   usualBytes: optional(number),
   reused: optional(number),
   /** chunks by reason */
@@ -129,7 +127,7 @@ const job = object({
   verified: number,
   decided: number,
   runMs: list(number),
-  lost: optional(list(object({ ...loss, attempts: number }))),
+  lost: optional(list(object({ ...lossFields, attempts: number }))),
   unsavedChunk: optional(number),
   restartedChunk: optional(number),
   executions: number,
@@ -211,12 +209,16 @@ const spec = object({
     priority: optional(number),
     parallel: optional(number),
     seed: optional(number),
+    open: optional(boolean),
+    until: optional(text),
     isolation: oneOf('container', 'namespaces', 'process'),
     isTestJob: boolean
   }),
   ignoresStderr: flag,
   images,
-  earlier: optional(list(object({ app: blockRecord, params: opaque, images }))),
+  earlier: optional(
+    list(object({ app: blockRecord, params: opaque, images, last: optional(object({ task: blob, revision: number })) }))
+  ),
   revisions: optional(
     list(
       object({
@@ -231,148 +233,29 @@ const spec = object({
   )
 })
 
-const auditor = optional(oneOf('any', 'trusted'))
-
-const attempt = object({
-  epoch: number,
-  worker: text,
-  state: oneOf(
-    'LEASED',
-    'RUNNING',
-    'COMMITTED',
-    'REVEALED',
-    'VERIFIED',
-    'SETTLED',
-    'DECLINED',
-    'EXPIRED',
-    'FAILED',
-    'REJECTED',
-    'RECALLED',
-    'REVOKED'
-  ),
-  network: optional(text),
-  numericClass: optional(text),
-  revision: optional(number),
-  machineClass: optional(text),
-  isUnpinned: flag,
-  trusted: boolean,
-  price: units,
-  mostMs: optional(number),
-  ceiling: optional(units),
-  ceilingMs: optional(number),
-  own: flag,
-  showsAtOnce: flag,
-  isCheck: flag,
-  ofNewcomer: flag,
-  isDoubted: flag,
-  isExtra: flag,
-  isPaid: flag,
-  holdId: text,
-  leasedAt: number,
-  ahead: number,
-  expectedMs: optional(number),
-  expiresAt: number,
-  awayMs: optional(number),
-  pausedAt: optional(number),
-  adoptions: optional(number),
-  lapse: optional(object({ at: number, loss: optional(object(loss)) })),
-  resumedMs: optional(number),
-  savedMs: optional(number),
-  lostMs: optional(number),
-  unobservedMs: optional(number),
-  queuedMs: optional(number),
-  endedAt: optional(number),
-  usage: optional(usage),
-  commitment: optional(
-    object({
-      hash: text,
-      at: number,
-      slotFreeAt: optional(number),
-      batch: optional(object({ id: text, place: number })),
-      auditBy: auditor
-    })
-  ),
-  reveal: optional(
-    object({ askedAt: optional(number), since: optional(number), isComing: optional(boolean), lost: number })
-  ),
-  result: optional(
-    object({ value: text, sameAs: optional(text), files: optional(files), isLong: flag, attestation: text })
-  ),
-  reason: optional(reasonRecord),
-  retryAtMs: optional(number)
-})
-
-const peers = optional(list(text))
-const hosts = optional(list(object({ host: text, wasCheck: boolean })))
-
-const chunk = object({
-  index: number,
-  input: object({
-    ...blob.properties,
-    origin: optional(object({ file: number, parts: list(object({ start: number, end: number })), crc32: number })),
-    file: optional(number)
-  }),
-  app: optional(number),
-  state: oneOf('PENDING', 'ACTIVE', 'VERIFIED', 'DECIDED', 'FAILED'),
-  epoch: number,
-  attempts: optional(list(attempt)),
-  checkpoint: optional(object({ content: blob, ranMs: number, worker: text, numericClass: optional(text) })),
-  value: optional(text),
-  risk: optional(number),
-  storedAt: optional(number),
-  reused: optional(
-    object({
-      job: text,
-      chunk: number,
-      by: list(
-        object({
-          worker: text,
-          network: optional(text),
-          epoch: number,
-          leasedAt: number,
-          trusted: boolean,
-          own: flag,
-          specHash: text,
-          value: text,
-          attestation: text
-        })
-      )
-    })
-  ),
-  quorum: number,
-  disputed: optional(boolean),
-  audit: auditor,
-  drawn: peers,
-  wasDrawnAmongFew: flag,
-  leftOutShare: optional(number),
-  verdicts: optional(dictionary(oneOf('yes', 'no', 'failed', 'near', 'uncertain', 'stderr'))),
-  differences: optional(dictionary(text)),
-  tolerated: optional(dictionary(number)),
-  hasNewTolerance: flag,
-  coverage: optional(oneOf('compared', 'trusted', 'proven', 'unverified')),
-  isByVolunteers: flag,
-  lostOn: optional(list(object({ host: text, epoch: number }))),
-  excluded: peers,
-  unable: hosts,
-  missed: hosts,
-  failedAtTrusted: flag,
-  appFailures: peers,
-  nodeFailures: peers,
-  retryAtMs: optional(number),
-  error: optional(error)
-})
-
 const placed = { key: text, version: optional(text) }
 
 /** A coordinator's jobs. */
 export const JOB_SCHEMAS = {
   job,
   spec,
-  chunk,
+  chunk: storedChunk,
   task: blob,
   outputs: list(object({ ...files.items.properties, isExecutable: flag })),
   list: files,
   result: files,
+  feed: object({
+    kind: oneOf('accepted', 'revoked', 'failed'),
+    chunk: number,
+    epoch: number,
+    app: optional(number),
+    key: optional(text),
+    workers: list(text),
+    checked: flag,
+    error: optional(text),
+    bytes: optional(number)
+  }),
+  'chunk-key': tuple([number, text]),
   partial: files,
   cuts: opaque,
   listing: object({

@@ -3,6 +3,9 @@ import { NightshiftError } from '../../model/errors.ts'
 import type { JobView } from '../../model/job.ts'
 import { jobEnded } from '../../model/states.ts'
 import type { ApiClient } from './api-client.ts'
+import type { ResultPage } from '../../model/open-job.ts'
+import { checkRelativePath } from '../../model/paths.ts'
+import { LIST_BUDGET_BYTES } from './response-budget.ts'
 
 /** How to reconnect to a coordinator that may restart, each time at a new address. */
 export interface ReconnectOptions<Client extends ApiClient = ApiClient> {
@@ -70,6 +73,35 @@ export async function* followLogs<T>(path: string, following: ReconnectOptions):
 /** Yields the items of a streaming response. A reconnect restarts the stream, so items may repeat. */
 export async function* followItems<T>(path: string, following: ReconnectOptions): AsyncGenerator<T> {
   yield* streamWithReconnect(following, client => client.lines<T>(path, following.signal))
+}
+
+const RESULT_WAIT_S = 15
+
+/**
+ * Yields each page of a job's feed once.
+ * @param after default: from its oldest event
+ * @param waits for new events, until the job has ended
+ */
+export async function* followResults(
+  id: string,
+  after: number | undefined,
+  following: ReconnectOptions,
+  waits = true
+): AsyncGenerator<ResultPage> {
+  const { signal } = following
+  const route = `/v1/computing/jobs/${encodeURIComponent(id)}/result-events?wait=${waits ? RESULT_WAIT_S : 0}`
+  for (let cursor = after; ;) {
+    const path = cursor === undefined ? route : `${route}&after=${cursor}`
+    const page = await requestWithReconnect(following, async client => {
+      const bound = signal === undefined ? client : client.within(signal)
+      return await bound.get<ResultPage>(path, bound.room(LIST_BUDGET_BYTES))
+    })
+    // callers use the names as paths, and the coordinator may be untrusted
+    for (const { files } of page.events) for (const file of files) checkRelativePath(file.path)
+    yield page
+    if (page.isLast || (!waits && page.events.length === 0)) return
+    cursor = page.cursor
+  }
 }
 
 /** Retries a request across outages. The request must be idempotent. */

@@ -4,14 +4,25 @@ import { pipeline } from 'node:stream/promises'
 import type { LogLine } from '../../coordinator/io/job-logs.ts'
 import { type ErrorCode, NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
-import type { JobSettings, JobView } from '../../model/job.ts'
+import type { AbortAfter, JobSettings, JobUpdate, JobView } from '../../model/job.ts'
 import { RootedDir } from '../../fs/rooted-dir.ts'
 import { isHidden, defuseGitPath } from '../../model/paths.ts'
-import { followJob, followLogs, type ReconnectOptions, watchJob } from './follow.ts'
+import {
+  followJob,
+  followLogs,
+  followResults,
+  type ReconnectOptions,
+  requestWithReconnect,
+  watchJob
+} from './follow.ts'
 import type { JobClient } from './jobs-api.ts'
 import { checkOwner, makeDirectory } from '../../fs/ownership.ts'
 import { symlinkRedirectError } from '../../fs/symlink-exposure.ts'
 import type { PartialResult } from '../../model/partial-result.ts'
+import type { JobConfig } from '../../model/job-settings.ts'
+import type { ResultEvent } from '../../model/open-job.ts'
+
+export type ChunkOutcome = ResultEvent<ResultFile>
 
 /** A submitted job. Its streams survive disconnects and coordinator restarts. */
 export class JobHandle {
@@ -56,6 +67,25 @@ export class JobHandle {
     return files.map(file => this.#resultFile(file))
   }
 
+  /**
+   * Yields each result as it is accepted, each revocation and each failed chunk. Ends, or throws, like `wait`.
+   * @param options.after the cursor of an earlier outcome
+   */
+  async *asCompleted({ after, signal }: { after?: number; signal?: AbortSignal } = {}): AsyncGenerator<
+    ChunkOutcome,
+    void
+  > {
+    for await (const { events } of followResults(this.id, after, this.#following(signal)))
+      for (const event of events) yield { ...event, files: event.files.map(file => this.#resultFile(file)) }
+    await this.wait(signal)
+  }
+
+  /** Has the job start nothing new, and complete with what is computed. With `runs`, running tasks finish first. */
+  async finish(after?: AbortAfter): Promise<JobView> {
+    const following = { connect: this.#nightshift.reconnect }
+    return await requestWithReconnect(following, async ({ jobs }) => await jobs.finish(this.id, after))
+  }
+
   /** Returns what is finished so far without waiting, assembled if the assembler can do without the rest. */
   async partialResults(): Promise<PartialResult<ResultFile>> {
     const { files, ...rest } = await this.#nightshift.jobs.partial(this.id)
@@ -67,9 +97,13 @@ export class JobHandle {
     await this.#nightshift.jobs.abort(this.id)
   }
 
-  /** Changes the settings of the unfinished job. */
-  async update(settings: JobSettings): Promise<JobView> {
-    return await this.#nightshift.jobs.update(this.id, settings)
+  /** Changes the settings of the unfinished job. `app` is a pushed one, or a directory such as `./model`. */
+  async update({ app, ...settings }: JobUpdate): Promise<JobView> {
+    if (app === undefined) return await this.#nightshift.jobs.update(this.id, settings)
+    const { requestOf } = await import('../jobs/run-request.ts')
+    const config = { trust: (await this.status()).verification.trust as JobConfig['trust'] }
+    const uploaded = await requestOf(this.#nightshift, { app, config })
+    return await this.#nightshift.jobs.update(this.id, { ...settings, app: uploaded.app })
   }
 
   /** Lets running work finish, and starts nothing new until `resume`. */

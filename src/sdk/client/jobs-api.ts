@@ -7,7 +7,7 @@ import type { JobOutputFile } from '../../model/block.ts'
 import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
 import type { ResultFileRef } from '../../model/files.ts'
 import { checkRelativePath } from '../../model/paths.ts'
-import type { AssemblyChange, JobSettings, JobView } from '../../model/job.ts'
+import type { AssemblyChange, JobSettings, JobUpdate, JobView } from '../../model/job.ts'
 import type { PredecessorReport } from '../../model/pipeline.ts'
 import { chunkTaskId, JOB_ID_PATTERN } from '../../model/ids.ts'
 import { LIST_BUDGET_BYTES } from './response-budget.ts'
@@ -16,6 +16,7 @@ import type { JobInput, PlanInput } from '../../api/routes/job-schemas.ts'
 import { CHANGEABLE_SETTINGS } from '../../model/job-settings.ts'
 import type { PartialResult } from '../../model/partial-result.ts'
 import type { AbortAfter } from '../../model/job.ts'
+import type { AddedChunk, NewChunk } from '../../model/open-job.ts'
 
 export const LIST_PAGE_SIZE = 500
 
@@ -79,8 +80,38 @@ export class Jobs {
     // A coordinator of 0.3 would ignore both fields, and start the job at once.
     if ((request.after?.[0] ?? request.inputFrom) !== undefined) await this.predecessors([])
     if ((request.reuse ?? request.config?.seed ?? request.config?.memoryMiB) !== undefined)
-      await this.#requireSteering()
+      await this.#requireRoute('update')
+    if ((request.config?.open ?? request.config?.until) !== undefined) await this.#requireRoute('finish')
     return requireStarted(await this.#client.post<Reply>('/v1/computing/jobs', { ...request, run: true }))
+  }
+
+  /** Starts an open job, or finds the user's one of this name. */
+  async open(request: JobRequest): Promise<JobView> {
+    await this.#requireRoute('finish')
+    return requireStarted(await this.#client.post<Reply>('/v1/computing/jobs/open', request))
+  }
+
+  /** Adds all of these chunks that an open job lacks, or none. */
+  async add(id: string, chunks: readonly NewChunk[]): Promise<readonly AddedChunk[]> {
+    return (await this.#steer<{ readonly chunks: readonly AddedChunk[] }>(id, 'chunks', { chunks })).chunks
+  }
+
+  /** Stores the cursor of an open job. The results before it may be released. */
+  async consume(id: string, cursor: number): Promise<void> {
+    await this.#steer(id, 'consume', { cursor })
+  }
+
+  /** Tells an open job that no more chunks come. */
+  async close(id: string): Promise<JobView> {
+    return requireStarted(await this.#steer(id, 'close'))
+  }
+
+  /**
+   * Has a job start nothing new, and complete with what is computed.
+   * @param after what it still waits for; default `checks`
+   */
+  async finish(id: string, after: AbortAfter = 'checks'): Promise<JobView> {
+    return requireStarted(await this.#steer(id, `finish?after=${after}`))
   }
 
   /** Checks that a job could follow these, and reports what it would wait for. */
@@ -166,7 +197,8 @@ export class Jobs {
   }
 
   /** Changes the settings of an unfinished job. */
-  async update(id: string, settings: JobSettings): Promise<JobView> {
+  async update(id: string, settings: JobUpdate): Promise<JobView> {
+    if (settings.app !== undefined) await this.#requireRoute('finish')
     return requireStarted(await this.#steer(id, 'update', settings))
   }
 
@@ -184,24 +216,20 @@ export class Jobs {
       .post<T>(pathOf(id, `/${action}`), body, this.#client.room(LIST_BUDGET_BYTES))
       .catch((cause: unknown) => {
         if (!lacksRoute(cause)) throw cause
-        throw new NightshiftError(
-          'NS_E_USAGE',
-          'this coordinator is too old to steer jobs, seed them or reuse results',
-          { remedy: 'upgrade it', cause }
-        )
+        throw new NightshiftError('NS_E_USAGE', 'this coordinator is too old for that', { remedy: 'upgrade it', cause })
       })
   }
 
-  /** Coordinators up to 0.4 would ignore the newer fields of a request, so ask for a route that came with those. */
-  async #requireSteering(): Promise<void> {
-    await this.#steer('j-0', 'update', {}).catch((error: unknown) => {
+  /** An earlier coordinator would ignore the newer fields of a request, so ask for a route that came with those. */
+  async #requireRoute(action: 'update' | 'finish'): Promise<void> {
+    await this.#steer('j-0', action, {}).catch((error: unknown) => {
       if (asNightshiftError(error).code !== 'NS_E_JOB_UNKNOWN') throw error
     })
   }
 
   /** Continues a failed, aborted or partial job, optionally with another app, assembler or settings. */
   async retry(id: string, app?: string, change: AssemblyChange & JobSettings = {}): Promise<JobView> {
-    if (CHANGEABLE_SETTINGS.some(name => change[name] !== undefined)) await this.#requireSteering()
+    if (CHANGEABLE_SETTINGS.some(name => change[name] !== undefined)) await this.#requireRoute('update')
     return requireStarted(await this.#client.post<Reply>(pathOf(id, '/retry'), { ...change, app }))
   }
 

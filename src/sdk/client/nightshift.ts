@@ -10,6 +10,7 @@ import type { RunRequest } from '../jobs/run-request.ts'
 import type { MapRequest, MapSummary } from '../../commands/client/map.ts'
 import { pushBlock } from './uploads.ts'
 import { LIST_PAGE_SIZE, Jobs } from './jobs-api.ts'
+import { OpenJob } from './open-job.ts'
 
 interface Options {
   readonly signal?: AbortSignal | undefined
@@ -44,6 +45,12 @@ export class Nightshift extends ApiClient {
     const { requestOf } = await import('../jobs/run-request.ts')
     const { id } = await this.jobs.submit(await requestOf(this, request))
     return this.job(id)
+  }
+
+  /** Starts a job that takes further chunks. If you have one of this name, in any state, it returns that one. */
+  async open(request: RunRequest & { readonly name: string }): Promise<OpenJob> {
+    const { requestOf } = await import('../jobs/run-request.ts')
+    return new OpenJob(this, await this.jobs.open(await requestOf(this, request)))
   }
 
   /**

@@ -50,6 +50,10 @@ export async function prepareJob(frontend: Frontend, options: JobOptions): Promi
     throw new NightshiftError('NS_E_USAGE', 'a cluster that is started for one job has no earlier job to reuse', {
       remedy: 'leave out --local-cluster'
     })
+  if (options.open === true && options.runsHere === true)
+    throw new NightshiftError('NS_E_USAGE', 'no other command can reach a cluster that is started for one job', {
+      remedy: 'leave out --local-cluster, and start a cluster with "nightshift up"'
+    })
   if (options.reuse !== undefined && (options.app ?? options.template) === undefined)
     return await repeatedJob(frontend, options.reuse, options)
   const isStored = options.template !== undefined && !isTemplateFile(options.template)

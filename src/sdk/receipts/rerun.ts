@@ -120,13 +120,14 @@ export async function rerunChunks(
     if (settings !== undefined) frontend.say(comparisonNotice(settings, isUnassembled, outputs))
     await approveOnce(frontend, file, networkCapabilities(of.app))
   }
+  const chunks = statement.chunks + (statement.released ?? 0)
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-rerun-'))
   try {
     const inputs = await inputFiles(recipe, lines, sources, dir)
     for (const app of apps) {
       const { files, manifest } = await appFiles(app.recipe.app, sources)
       const settings = isUnassembled ? contentSettingsOf(app.recipe) : undefined
-      const content = settings && outputs && { settings, outputs, chunks: statement.chunks, dir: join(dir, 'result') }
+      const content = settings && outputs && { settings, outputs, chunks, dir: join(dir, 'result') }
       if (content !== undefined) await approveOnce(frontend, file, throughCapabilities(content.settings, manifest))
       const runner = await openRunner(frontend, app.recipe, statement, files, sources)
       try {
@@ -285,8 +286,8 @@ async function inputFiles(
     }
     return found
   }
-  if (!('builtin' in recipe.partitioner))
-    throw new NightshiftError('NS_E_USAGE', 'the partitioner of the job is a block', {
+  if (recipe.config.open === true || !('builtin' in recipe.partitioner))
+    throw new NightshiftError('NS_E_USAGE', 'the job was open, or its partitioner is a block', {
       remedy: 'give its chunks as files data_<n>.bin in a directory, with --chunks'
     })
   const engine = builtinEngines.partitioner(recipe.partitioner.builtin)
@@ -374,7 +375,7 @@ async function openRunner(
         jobId,
         taskId: chunkTaskId({ jobId, chunk }),
         chunk,
-        chunkCount: statement.chunks,
+        chunkCount: task.chunkCount,
         seed,
         hidesPosition: ignoresPosition(recipe)
       },

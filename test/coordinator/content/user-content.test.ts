@@ -12,7 +12,14 @@ import {
 import { fetchResultFiles } from '../../../src/coordinator/io/result-files.ts'
 import { grantContentAccess } from '../../../src/coordinator/io/content/user-content.ts'
 import type { Job, JobRecord } from '../../../src/coordinator/job-state.ts'
-import { JOB_SPECS, RESULTS, CONTENT_GRANTS, CONTENT_GRANT_LISTS, UPLOADS } from '../../../src/coordinator/tables.ts'
+import {
+  FEED,
+  JOB_SPECS,
+  RESULTS,
+  CONTENT_GRANTS,
+  CONTENT_GRANT_LISTS,
+  UPLOADS
+} from '../../../src/coordinator/tables.ts'
 import type { FileRef } from '../../../src/model/files.ts'
 import { DiskReserve, noSpace } from '../../../src/fs/disk-reserve.ts'
 import { Bench } from '../support.ts'
@@ -168,9 +175,9 @@ describe("a member's content", () => {
   it('appears in the result stream once disk space is available', async () => {
     const piece = await bench.put('piece')
     const job = await bench.job('j-eve', 'FAILED', piece)
-    Object.assign(job.record, { user: 'eve' })
-    Object.assign(job, { chunks: [{ index: 0, state: 'DECIDED', epoch: 1 }] })
-    await bench.io.store.batch([RESULTS.put(['j-eve', 0], [piece])])
+    Object.assign(job.record, { user: 'eve', events: 1 })
+    const event = FEED.put(['j-eve', 0], { kind: 'accepted', chunk: 0, epoch: 1, workers: [] })
+    await bench.io.store.batch([event, RESULTS.put(['j-eve', 0], [piece])])
     vi.spyOn(bench.io.reserve, 'admit').mockRejectedValueOnce(noSpace('the coordinator'))
     const room = vi.spyOn(bench.io.reserve, 'waitForSpace').mockResolvedValue()
     const told: number[] = []

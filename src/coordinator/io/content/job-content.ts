@@ -8,9 +8,11 @@ import type { CoordinatorState } from '../../state.ts'
 import {
   BATCHES,
   BLOCKS,
+  CHUNK_KEYS,
   CHUNKS,
   CUTS,
   DESTINATION_OBJECTS,
+  FEED,
   JOB_SPECS,
   JOBS,
   LISTINGS,
@@ -61,7 +63,7 @@ export async function removeJobContent(io: CoordinatorIo, jobs: readonly Job[], 
         await deleteRecords(io, records, id, signal)
       if (!keeping.has(record)) {
         await revokeContentAccess(io, id, signal, 'result')
-        await deleteRecords(io, RESULTS, id, signal)
+        for (const records of [RESULTS, FEED]) await deleteRecords(io, records, id, signal)
       }
       if (keeping.has(record) === hasResults(record)) await io.store.batch([UNCLEANED.delete(id), CUTS.delete(id)])
       io.log.debug({ job: id, name: spec.name }, 'cleaned up after a job')
@@ -209,7 +211,8 @@ export async function eraseRemovedJobs(io: CoordinatorIo, signal: AbortSignal): 
       await deleteContent(io, listedOutputs(store, id), used, signal)
       await io.logs.remove(id)
       const ofBuckets = [LISTINGS, STAGED, DESTINATION_OBJECTS]
-      for (const records of [RESULTS, LONG_LISTS, CHUNKS, BATCHES, OUTPUTS, PARTIAL_OUTPUTS, ...ofBuckets])
+      const ofChunks = [RESULTS, FEED, LONG_LISTS, CHUNKS, CHUNK_KEYS]
+      for (const records of [...ofChunks, BATCHES, OUTPUTS, PARTIAL_OUTPUTS, ...ofBuckets])
         await deleteRecords(io, records, id, signal)
       await store.batch([UNCLEANED, CUTS, OUTPUTS, TASK_SPECS, JOB_SPECS].map(records => records.delete(id)))
       io.log.info({ job: id }, 'a job was removed')
@@ -357,6 +360,7 @@ async function addContentInUse(io: CoordinatorIo, used: HashSet): Promise<void> 
       for (const { images = {} } of [record.spec, ...(record.spec.earlier ?? [])])
         Object.values(images).forEach(addImage)
     if (jobFinal(record) && !lacksChunks(record)) continue
+    for (const { last } of record.spec.earlier ?? []) if (last !== undefined) used.add(last.task.sha256)
     for await (const { sha256 } of neededBy(io, record)) used.add(sha256)
   }
   // One scan serves thousands of completed jobs. It comes last, as a job may complete meanwhile.

@@ -51,9 +51,12 @@ export function secretsOfLeases(
   }
 }
 
-function appContent({ app, images, revisions = [] }: JobSpec): ReadonlySet<string> {
-  const image = images?.[app.hash]
-  const parts = image === undefined ? [] : imageParts(image)
-  const earlierTasks = revisions.flatMap(({ specHash }) => specHash ?? [])
-  return new Set([...[...app.files, ...parts].map(({ sha256 }) => sha256), ...earlierTasks])
+function appContent(spec: JobSpec): ReadonlySet<string> {
+  const { earlier = [], revisions = [] } = spec
+  const content = [spec, ...earlier.filter(({ last }) => last !== undefined)].flatMap(({ app, images }) => {
+    const image = images?.[app.hash]
+    return [...app.files, ...(image === undefined ? [] : imageParts(image))]
+  })
+  const earlierTasks = [...revisions.map(({ specHash }) => specHash), ...earlier.map(({ last }) => last?.task.sha256)]
+  return new Set([...content.map(({ sha256 }) => sha256), ...earlierTasks.filter(hash => hash !== undefined)])
 }

@@ -26,7 +26,7 @@ import {
 import { comparesBytes } from '../comparability.ts'
 import { type Chunk, chunksAt, type AttemptContext, idOf, type Job } from '../../job-state.ts'
 import { type CoordinatorState, RECONNECT_GRACE_MS } from '../../state.ts'
-import { RESULTS } from '../../tables.ts'
+import { publishResult } from '../../result-feed.ts'
 import type { Turn } from '../../turn.ts'
 import { closeBatches, leaveOpenBatch, noteBatchMoved, passedBatches } from './audits.ts'
 import { askForFiles, noteFilesHere, owesFiles } from './awaited-files.ts'
@@ -231,7 +231,6 @@ function finalizeChunk(turn: Turn, job: Job, chunk: Chunk): void {
   for (const attempt of attemptsIn(chunk, 'LEASED', 'RUNNING')) recallSuperseded(turn, { job, chunk, attempt })
   const winners = attemptsIn(chunk, 'VERIFIED')
   const files = agreedFiles(winners.filter(({ result }) => result.value === chunk.value)) ?? []
-  turn.write(RESULTS.put([record.id, chunk.index], files))
   if (hasResultChecker(job) || chunk.verdicts !== undefined || winners.some(isLongRun))
     turn.effect({ kind: 'accept-files', files: winners.flatMap(({ result }) => result.files ?? []) })
   const delivered = winners.find(({ result }) => result.value === chunk.value)
@@ -243,6 +242,7 @@ function finalizeChunk(turn: Turn, job: Job, chunk: Chunk): void {
       files
     })
   countCoverage(job, chunk)
+  publishResult(turn, job, chunk, files)
   noteCheckedFiles(job, files)
   const { self, ownMachines } = turn.state
   setByVolunteers(job, chunk, !winners.some(({ worker }) => worker === self || ownMachines.has(worker)))

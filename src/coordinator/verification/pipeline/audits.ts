@@ -27,13 +27,14 @@ import {
 import { requeue } from '../../scheduling/attempts.ts'
 import { chunkNumericClass } from '../comparability.ts'
 import { isProven, passesFor, reputationLevelOf } from '../trust.ts'
-import { type Batch, chunksAt, type AttemptContext, idOf, type Job } from '../../job-state.ts'
+import { type Batch, chunksAt, type AttemptContext, idOf, type Job, takesChunks } from '../../job-state.ts'
 import type { CoordinatorState } from '../../state.ts'
 import { BATCHES, type StoredBatch } from '../../tables.ts'
 import type { Turn } from '../../turn.ts'
 import { filesDueMs, owesFiles, readyForFilesSince } from './awaited-files.ts'
 import { scansPool } from '../../scheduling/pool-scans.ts'
 import { countSample } from './coverage.ts'
+import { mustBeChecked } from '../../result-feed.ts'
 
 // An established worker's results are audited in batches. When a batch closes, a random draw selects results for other
 // workers to rerun. If these match, the whole batch is accepted. The draw may select none of a small batch, which is
@@ -77,6 +78,8 @@ export function emptyOpenBatch(turn: Turn, job: Job, worker: string): void {
   }
 }
 
+const OPEN_BATCH_MS = 1000
+
 /** Closes the batches that are full, old enough, the last of their worker, or all that a job waits for. */
 export function closeBatches(turn: Turn, job: Job): void {
   // with `parallel`, batched results block further chunks. Close only when idle: each batch costs an audit
@@ -92,7 +95,9 @@ export function closeBatches(turn: Turn, job: Job): void {
     const hasNoMore = pendingChunks(job) === 0 || job.record.stopping !== undefined
     const isLeaving = turn.state.workers.get(worker)?.draining === true
     const isLast = isAtRest || isLeaving || (hasNoMore && !worksOn(turn, job, worker))
-    if (members.size < BATCH_SIZE && turn.now - since < BATCH_MS && !isLast) continue
+    // the script of an open job waits for results to make more work
+    const isAwaited = takesChunks(job.record) && acceptsRandomRounding(turn, worker)
+    if (members.size < BATCH_SIZE && turn.now - since < (isAwaited ? OPEN_BATCH_MS : BATCH_MS) && !isLast) continue
     job.live.openBatches.delete(worker)
     // audits in one numeric class say nothing of results in another, which may be one that no other worker has
     const all = membersOf(job, members)
@@ -181,6 +186,7 @@ export function* passedBatches(turn: Turn, job: Job): Generator<readonly Member[
     if (members.some(({ attempt }) => !isProven(turn.state, job, batch.worker, turn.now, attempt.network)))
       drawAll(members)
     if (members.some(({ attempt }) => attempt.state === 'COMMITTED')) continue
+    drawAll(members.filter(({ chunk, attempt }) => mustBeChecked(job, chunk, attempt.result?.files)))
     const drawn = members.filter(({ attempt }) => attempt.commitment?.auditBy !== undefined)
     const hasPassed = batch.passed > 0 || (batch.isExempt && job.live.auditedWorkers.has(batch.worker))
     // a machine that has broken since its last job must not get results in

@@ -58,6 +58,7 @@ import {
 import { attemptPolicy, isAuthoritative } from '../attempt-policy.ts'
 import { type Excuse, excuseFor, wasKilled } from './honest-differences.ts'
 import { tieBreak } from './tie-break.ts'
+import { mustBeChecked } from '../../result-feed.ts'
 
 /** The next step for a chunk. `decideChunk` finds it and changes nothing; `applyPlan` carries it out. */
 export type Plan =
@@ -309,6 +310,7 @@ export function decideAuditedResult(
 function acceptValue(state: CoordinatorState, job: Job, chunk: Chunk, value: string, now: number): Plan {
   if (needsTrustedCrash(state, job, chunk, value))
     return chunk.audit === 'trusted' ? { kind: 'wait', for: 'run' } : { kind: 'run-reference' }
+  if (lacksRequestedCheck(job, chunk, value)) return seekRequestedCheck(state, job, chunk)
   const further = tieBreak(state, job, chunk, value)
   if (further !== undefined) return further
   const compared = attemptsIn(chunk, 'REVEALED')
@@ -337,6 +339,20 @@ function acceptValue(state: CoordinatorState, job: Job, chunk: Chunk, value: str
   }))
   const risk = riskOf(state, job, without(revealedAttempts(chunk), wrong), value, now)
   return { kind: 'accept', value, risk, wrong, comparisons, disagreements }
+}
+
+/** An audit normally gives this check, but a job with one replica has none. */
+function lacksRequestedCheck(job: Job, chunk: Chunk, value: string): boolean {
+  const [only, other] = revealedAttempts(chunk).filter(attempt => countedValue(attempt) === value)
+  if (only === undefined || other !== undefined || isAuthoritative(only) || checksEachResult(job)) return false
+  return mustBeChecked(job, chunk, only.result.files)
+}
+
+function seekRequestedCheck(state: CoordinatorState, job: Job, chunk: Chunk): Plan {
+  if (chunk.audit === 'trusted' || !needsAnotherRun(chunk, 1) || attemptsWanted(chunk) > 0)
+    return { kind: 'ask-for-reveals' }
+  const isHere = canRunReference(state, job, chunkNumericClass(chunk)) && referenceFailures(state, chunk) === 0
+  return { kind: isHere ? 'run-reference' : 'run-again' }
 }
 
 /** Machines that lack the same instruction crash alike, so their agreement does not show a fault of the command. */

@@ -4,7 +4,7 @@ import { type Attempt, attemptsIn, transitionAttempt, type EndedAttempt, isPaid 
 import { requeue, resetChunk, fallBackToReferenceRun } from '../../scheduling/attempts.ts'
 import { isDistrusted, isOwnOrAllowlisted } from '../trust.ts'
 import { type Chunk, idOf, type Job } from '../../job-state.ts'
-import { RESULTS } from '../../tables.ts'
+import { retractResult } from '../../result-feed.ts'
 import type { Turn } from '../../turn.ts'
 import { weighSupport } from './unpaid-results.ts'
 import type { ReuseObstacle } from '../../../model/reuse.ts'
@@ -109,7 +109,7 @@ function restartPaidChunk(turn: Turn, job: Job, stored: Chunk, credible: readonl
   const chunk = { ...resetChunk(job, stored), attempts: stored.attempts, excluded: stored.excluded }
   job.chunks[chunk.index] = chunk
   const supporters = attemptsIn(chunk, 'SETTLED')
-  turn.write(RESULTS.delete([record.id, chunk.index]))
+  retractResult(turn, job, stored)
   const why = reason(
     'REVOKED',
     'it was paid, and rests on a worker that was caught or distrusted later: it does not count'

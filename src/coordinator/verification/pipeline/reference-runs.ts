@@ -35,6 +35,7 @@ import { isJobPaused, startsNoRun } from '../../scheduling/work-left.ts'
 import { hasOwnChecker } from './checker-verdicts.ts'
 import { machineTraits } from '../machine-traits.ts'
 import { countExecution, takeFreshChunk } from '../../job-counts.ts'
+import { useCurrentApp } from '../../job-app.ts'
 
 /** Starts pending reference runs, up to the concurrency limit. */
 export function startReferenceRuns(turn: Turn, job: Job): void {
@@ -169,6 +170,7 @@ export function startReferenceRun(turn: Turn, job: Job, chunk: Chunk): void {
   )
     return
   const delayMs = repeatDelayMs(turn, job, chunk)
+  useCurrentApp(job, chunk)
   chunk.epoch++
   const attempt: Attempt = {
     epoch: chunk.epoch,
@@ -176,7 +178,7 @@ export function startReferenceRun(turn: Turn, job: Job, chunk: Chunk): void {
     trusted: true,
     price: 0n,
     holdId: '',
-    ...currentRevision(job),
+    ...currentRevision(job, chunk),
     ...(comparesByClass(job) ? { numericClass: coordinatorClass(state, job) } : {}),
     ...machineTraits(state, job),
     leasedAt: now,

@@ -402,7 +402,7 @@ function witnessesOf({ job, chunk, attempt }: AttemptContext, accepted: string):
     other =>
       other.result.value === accepted &&
       other.result.attestation !== '' &&
-      specHashOf(job, other) === specHashOf(job, attempt)
+      specHashOf(job, chunk, other) === specHashOf(job, chunk, attempt)
   )
 }
 

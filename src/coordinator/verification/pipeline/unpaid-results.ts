@@ -7,7 +7,7 @@ import { endAttempt, exclude, requeue, setChunkState } from '../../scheduling/at
 import { isProven, isStruck } from '../trust.ts'
 import { type Chunk, chunksAt, type AttemptContext, idOf, type Job } from '../../job-state.ts'
 import type { CoordinatorState } from '../../state.ts'
-import { RESULTS } from '../../tables.ts'
+import { retractResult } from '../../result-feed.ts'
 import type { Turn } from '../../turn.ts'
 import { emptyOpenBatch, uncheckedResults } from './audits.ts'
 import { riskOf } from './decide.ts'
@@ -86,10 +86,10 @@ function revokeAttempt(turn: Turn, found: AttemptContext, evidence: Evidence | u
 /** Revokes a chunk's accepted value and the pay owed for it. */
 export function revokeResult(turn: Turn, job: Job, chunk: Chunk): void {
   if (chunk.storedAt !== undefined) {
+    retractResult(turn, job, chunk)
     removeUnpaid(turn.state, job, chunk)
     uncountResult(job, chunk)
     delete chunk.storedAt
-    turn.write(RESULTS.delete([job.record.id, chunk.index]))
   }
   delete chunk.value
   delete chunk.risk

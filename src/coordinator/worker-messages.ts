@@ -1,0 +1,92 @@
+import { failureFromWire, reasonFromWire } from '../protocol/codec.ts'
+import type { Failed, Message } from '../protocol/control.ts'
+import { resendOverdueReceipts, onReceiptAck } from './billing/receipts.ts'
+import { settleWorker } from './billing/settlement.ts'
+import { compareReceipts, onRejected } from './billing/takeover.ts'
+import { recordLoad } from './reports/machine-load.ts'
+import { findAttempt } from './scheduling/attempts.ts'
+import { onBid, onNoBid } from './scheduling/auction.ts'
+import { onDecline, onHeartbeat, onLeaseAck, onResume } from './scheduling/live-leases.ts'
+import { keepTaskLog } from './task-logs.ts'
+import type { Turn } from './turn.ts'
+import { onTaskFailed } from './verification/pipeline/failures.ts'
+import { askForReveal, askForReveals, onCommit } from './verification/pipeline/reveal-requests.ts'
+import { onReveal } from './verification/pipeline/reveals.ts'
+import { noteReturnedLease } from './ephemeral.ts'
+import { onOffer } from './workers.ts'
+import { CHECKPOINT_EXIT_CODE } from '../model/checkpoint.ts'
+import { reason } from '../model/reasons.ts'
+import { onCheckpoint, onRollback } from './checkpoints.ts'
+import { savesCheckpoints } from './scheduling/absence.ts'
+import { adopt } from './scheduling/adoption.ts'
+
+/** Routes a worker's message to its handler. */
+export function handleWorkerMessage(turn: Turn, peer: string, message: Message): void {
+  const { state } = turn
+  // a result's content may arrive after its worker was disconnected and evicted, and is still valid
+  if (message.reveal !== undefined) {
+    onReveal(turn, peer, message.reveal)
+    return
+  }
+  const worker = state.workers.get(peer)
+  // a peer that reconnected in another role could renew its leases without ever being asked to reveal
+  if (worker?.connected !== true) return
+  if (message.offer !== undefined) onOffer(turn, worker, message.offer)
+  else if (message.drain !== undefined) {
+    worker.draining = true
+    for (const job of state.openJobs) job.live.awards.delete(peer)
+  }
+  // leases
+  else if (message.bid !== undefined) onBid(turn, peer, message.bid)
+  else if (message.noBid !== undefined) onNoBid(turn, peer, message.noBid)
+  else if (message.leaseAck !== undefined) onLeaseAck(turn, peer, message.leaseAck.attempt)
+  else if (message.decline !== undefined) {
+    noteReturnedLease(turn, worker, message.decline.attempt)
+    onDecline(turn, peer, message.decline.attempt, reasonFromWire(message.decline.reason))
+  } else if (message.heartbeat !== undefined) {
+    onHeartbeat(turn, peer, message.heartbeat)
+    recordLoad(worker, message.heartbeat, turn.now)
+    resendOverdueReceipts(turn, worker)
+  } else if (message.resume !== undefined) {
+    delete worker.rejection
+    compareReceipts(turn, peer, message.resume)
+    for (const found of onResume(turn, peer, message.resume)) {
+      const { job, chunk, attempt } = found
+      if (attempt.reveal.askedAt === undefined && !job.late.has(chunk.index)) askForReveals(turn, job, chunk)
+      else askForReveal(turn, found)
+    }
+  }
+  // results
+  else if (message.commit !== undefined) {
+    adopt(turn, peer, message.commit.attempt)
+    onCommit(turn, peer, message.commit)
+  } else if (message.failed !== undefined) handleFailure(turn, peer, message.failed)
+  else if (message.checkpoint !== undefined) {
+    const found = findAttempt(state, peer, message.checkpoint.attempt)
+    if (found !== undefined) onCheckpoint(turn, found, message.checkpoint)
+  } else if (message.rollback !== undefined) {
+    const found = findAttempt(state, peer, message.rollback.attempt)
+    if (found !== undefined) onRollback(turn, found, message.rollback.keptMs, reasonFromWire(message.rollback.reason))
+  } else if (message.log !== undefined) {
+    const found = findAttempt(state, peer, message.log.attempt)
+    if (found !== undefined) keepTaskLog(turn, found, message.log)
+  }
+  // payment
+  else if (message.receiptAck !== undefined) {
+    delete worker.settleAsked
+    onReceiptAck(turn, peer, message.receiptAck)
+  } else if (message.settleRequest !== undefined) {
+    worker.settleAsked = true
+    settleWorker(turn, peer)
+  } else if (message.refusal !== undefined) onRejected(turn, peer, message.refusal)
+}
+
+const CANNOT_CHECKPOINT = reason('CHECKPOINT_NOT_SAVED', 'its version of Nightshift has no checkpoints: upgrade it')
+
+/** A worker without checkpoints reports the app's request for one as a failure, which says nothing about the chunk. */
+function handleFailure(turn: Turn, peer: string, failed: Failed): void {
+  const job = turn.state.jobs.get(failed.attempt?.jobId ?? '')
+  if (failed.exitCode === CHECKPOINT_EXIT_CODE && job !== undefined && savesCheckpoints(job))
+    onDecline(turn, peer, failed.attempt, CANNOT_CHECKPOINT)
+  else onTaskFailed(turn, peer, { ...failed, reason: failureFromWire(failed.reason) })
+}
