@@ -133,3 +133,32 @@ def test_waits_across_a_restart_of_the_coordinator(cluster: Machine, app: Path) 
         finally:
             cluster.cli("up", "--name", "laptop")
     assert json.loads(results.result()[0].read())["words"] == 2
+
+
+def test_feeds_an_open_job_and_continues_from_its_cursor(app: Path, remote: nightshift.Client) -> None:
+    with pytest.raises(KeyboardInterrupt), remote.open(app, name="words") as job:
+        assert job.wanted() > 0
+        with pytest.raises(TimeoutError):
+            job.next(timeout=0)
+        assert job.add("to be", key="first")
+        assert not job.add(b"to be", key="first")
+        with pytest.raises(NightshiftError, match="NS_E_CHUNK_CONFLICT"):
+            job.add("or not", key="first")
+        assert (first := job.next()) and first.key == "first"
+        job.add("word " * 20_000, key="large", check=True)
+        assert (second := job.next()) and second.key == "large"
+        raise KeyboardInterrupt
+
+    with remote.open(app, name="words") as again:
+        outcome = again.next()
+        assert outcome is not None
+        assert (again.id, outcome.key, outcome.checked, outcome.revoked) == (job.id, "large", True, False)
+        assert json.loads(outcome.file(outcome.files[0].name).text())["counts"] == {"word": 20_000}
+        with pytest.raises(NightshiftError, match="NS_E_RESULT_WRONG"):
+            dataclasses.replace(outcome, kind="revoked", files=[]).file("counts.json")
+        write(app / "app/extra.txt", "another build")
+        assert len(again.update(app=app)["earlierApps"]) == 1
+        (app / "app/extra.txt").unlink()
+    assert again.next() is None
+    assert [outcome.key for outcome in remote.job(job.id).as_completed()] == ["first", "large"]
+    assert again.finish()["state"] == "COMPLETED"

@@ -7,10 +7,12 @@ from ._errors import BrokenExecutorError, NightshiftError, SerializationError
 
 __all__ = [
     "BrokenExecutorError",
+    "ChunkOutcome",
     "Client",
     "Executor",
     "Job",
     "NightshiftError",
+    "OpenJob",
     "PartialResults",
     "ResultFile",
     "SerializationError",
@@ -18,12 +20,13 @@ __all__ = [
 ]
 
 if TYPE_CHECKING:
-    from ._client import Client, Job, PartialResults, ResultFile, connect
+    from ._client import ChunkOutcome, Client, Job, PartialResults, ResultFile, connect
     from ._executor import Executor
+    from ._open_job import OpenJob
 else:
     # Workers import this package too, and start twice as fast without the HTTP client.
-    _CLIENT = ["Client", "Job", "PartialResults", "ResultFile", "connect"]
-    _LAZY = {"Executor": "._executor", **dict.fromkeys(_CLIENT, "._client")}
+    _CLIENT = ["ChunkOutcome", "Client", "Job", "PartialResults", "ResultFile", "connect"]
+    _LAZY = {"Executor": "._executor", "OpenJob": "._open_job", **dict.fromkeys(_CLIENT, "._client")}
 
     def __getattr__(name: str) -> object:
         if name not in _LAZY:

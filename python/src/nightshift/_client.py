@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, TypeVar
 from urllib.parse import quote
 
 from ._endpoint import Endpoint, find_local, find_login
@@ -16,13 +16,17 @@ from ._errors import NightshiftError
 from ._http import STREAM_TIMEOUT_S, Http
 from ._job_inputs import CONTENT, StrPath, data_location, prepare_directories, upload_input
 
+if TYPE_CHECKING:
+    from ._open_job import OpenJob
+
 JOBS = "/v1/computing/jobs"
 FINAL_STATES = ("COMPLETED", "FAILED", "CANCELLED")
 SETTINGS = (
     *("budget", "max_price", "task_timeout", "job_timeout"),
-    *("retries", "priority", "memory_mib", "allow_partial", "tolerance", "check"),
+    *("retries", "priority", "memory_mib", "allow_partial", "tolerance", "check", "distrust"),
 )
 RETRY_S = 0.5
+RESULT_WAIT_S = 15
 GIT_NAME = re.compile(r"(?:^|(?<=/))(HEAD(?![. ]*/)|\.git)(?=[. ]*($|/))", re.IGNORECASE)
 
 T = TypeVar("T")
@@ -78,6 +82,55 @@ class Client:
         The job starts once those of `after` have completed. A job as `input`, or "job:ID", also supplies its output.
         It takes over the results of `reuse` that still hold, and without `app` it repeats that job.
         """
+        request = self._prepare(
+            app,
+            input=input,
+            after=after,
+            reuse=reuse,
+            partitioner=partitioner,
+            assembler=assembler,
+            params=params,
+            config=config,
+            name=name,
+            template_id=template_id,
+            output=output,
+            secret=secret,
+            hidden=hidden,
+            allow_process_isolation=allow_process_isolation,
+        )
+        return self.job(self.request("POST", JOBS, request | {"run": True})["job"]["id"])
+
+    def open(self, app: StrPath | None = None, *, name: str, **options: Any) -> "OpenJob":
+        """Starts a job that takes further chunks. If you have one of this name, in any state, it returns that one.
+
+        It takes the options of `run`.
+        """
+        from ._open_job import OpenJob
+
+        self._require_route("finish")
+        request = self._prepare(app, name=name, **options)
+        run = self._call("POST", f"{JOBS}/open", request)["job"]["run"]
+        return OpenJob(run["id"], self, run["open"]["cursor"])
+
+    def _prepare(
+        self,
+        app: StrPath | None,
+        *,
+        input: "StrPath | bytes | Job | None" = None,
+        after: "Job | str | Iterable[Job | str]" = (),
+        reuse: "Job | str | None" = None,
+        partitioner: StrPath | None = None,
+        assembler: StrPath | None = None,
+        params: Mapping[str, Any] | None = None,
+        config: Mapping[str, Any] | None = None,
+        name: str | None = None,
+        template_id: str | None = None,
+        output: str | None = None,
+        secret: str | None = None,
+        hidden: bool = False,
+        allow_process_isolation: bool = False,
+    ) -> dict[str, Any]:
+        """Uploads what is local, and returns the body of the request."""
         blocks = {
             kind: block if isinstance(block, str) else os.path.abspath(block)
             for kind, block in (("app", app), ("partitioner", partitioner), ("assembler", assembler))
@@ -93,7 +146,9 @@ class Client:
         request |= self._predecessor_fields(after, input)
         trust = request["config"].get("trust")
         if reuse is not None or not {"seed", "memoryMiB"}.isdisjoint(request["config"]):
-            self._require_steering()
+            self._require_route("update")
+        if not {"open", "until"}.isdisjoint(request["config"]):
+            self._require_route("finish")
         if reuse is not None:
             request["reuse"] = reuse.id if isinstance(reuse, Job) else reuse
             if app is None and template_id is None and trust is None:
@@ -111,7 +166,7 @@ class Client:
             request["dataSource"] = source
         elif input is not None and not isinstance(input, Job) and "inputFrom" not in request:
             request["files"] = upload_input(self._connection(), input, trust, hidden)
-        return self.job(self.request("POST", JOBS, request | {"run": True})["job"]["id"])
+        return request
 
     def job(self, id: str) -> "Job":
         """A handle to an existing job."""
@@ -144,10 +199,14 @@ class Client:
             self.request("POST", f"{JOBS}/predecessors", {"after": fields.get("after", [])})
         return fields
 
-    def _require_steering(self) -> None:
-        """Coordinators up to 0.4 would ignore the newer fields of a request, but they refuse this route."""
+    def _call(self, method: str, path: str, body: object = None) -> Any:
+        """Repeats an idempotent request until the coordinator answers."""
+        return next(self._follow(lambda http: [http.json(method, path, body)]))
+
+    def _require_route(self, action: str) -> None:
+        """An earlier coordinator would ignore the newer fields of a request, but it refuses the newer routes."""
         try:
-            self.request("POST", f"{JOBS}/j-0/update", {})
+            self.request("POST", f"{JOBS}/j-0/{action}", {})
         except NightshiftError as error:
             if error.code != "NS_E_JOB_UNKNOWN":
                 raise
@@ -226,6 +285,21 @@ class Job:
         files = self._client._follow(lambda http: http.json("GET", f"{self._path}/results?links=false")["results"])
         return [self._result_file(file) for file in files]
 
+    def as_completed(self, after: int | None = None) -> Iterator["ChunkOutcome"]:
+        """Yields each result as it is accepted, each revocation and each failed chunk. Ends, or raises, like `wait`.
+
+        `after` is the cursor of an earlier outcome.
+        """
+        is_last = False
+        while not is_last:
+            outcomes, after, is_last = self._read_outcomes(after)
+            yield from outcomes
+        self.wait()
+
+    def finish(self, after: Literal["results", "checks", "runs"] = "checks") -> dict[str, Any]:
+        """Has the job start nothing new, and complete with what is computed. With "runs", running tasks end first."""
+        return dict(self._client._call("POST", f"{self._path}/finish?after={quote(after)}", {})["job"]["run"])
+
     def partial_results(self) -> "PartialResults":
         """Returns what is finished so far without waiting, assembled if the assembler can do without the rest."""
         reply = self._client.request("POST", f"{self._path}/partial-results?links=false", {})
@@ -240,9 +314,16 @@ class Job:
     def abort(self) -> None:
         self._client.request("POST", f"{self._path}/abort", {})
 
-    def update(self, **settings: str | float | bool) -> dict[str, Any]:
-        """Changes settings of the unfinished job, such as `budget="5"` or `task_timeout=600`. Returns its status."""
-        return self._act("update", settings)
+    def update(self, *, app: StrPath | None = None, **settings: str | float | bool | list[str]) -> dict[str, Any]:
+        """Changes settings of the unfinished job, such as `budget="5"` or `task_timeout=600`. Returns its status.
+
+        `app` runs the chunks that have not begun.
+        """
+        if app is None:
+            return self._act("update", settings)
+        self._client._require_route("finish")
+        config = {"trust": self.status()["verification"]["trust"]}
+        return self._act("update", settings, app=self._client._prepare(app, config=config)["app"])
 
     def pause(self) -> dict[str, Any]:
         """Lets running work finish, and starts nothing new until `resume`."""
@@ -254,13 +335,41 @@ class Job:
     def retry(self, **settings: str | float | bool) -> dict[str, Any]:
         """Continues the job after a failure, an abort or a partial result. It takes the settings of `update`."""
         if settings:
-            self._client._require_steering()
+            self._client._require_route("update")
         return self._act("retry", settings)
 
-    def _act(self, action: str, settings: Mapping[str, object]) -> dict[str, Any]:
+    def _act(self, action: str, settings: Mapping[str, object], **more: str) -> dict[str, Any]:
         if unknown := settings.keys() - set(SETTINGS):
             raise TypeError(f"unknown settings {sorted(unknown)}; {action}() takes {', '.join(SETTINGS)}")
-        return dict(self._client.request("POST", f"{self._path}/{action}", dict(settings))["job"]["run"])
+        return dict(self._client.request("POST", f"{self._path}/{action}", {**settings, **more})["job"]["run"])
+
+    def _read_outcomes(
+        self, after: int | None, deadline: float | None = None
+    ) -> tuple[list["ChunkOutcome"], int, bool]:
+        """Waits a while for outcomes. Also returns the next cursor, and whether the job has no more."""
+
+        def read(http: Http) -> list[Any]:
+            wait = RESULT_WAIT_S if deadline is None else min(RESULT_WAIT_S, max(0, deadline - time.monotonic()))
+            path = f"{self._path}/result-events?wait={wait:.3f}" + ("" if after is None else f"&after={after}")
+            return [http.read_json(http.open("GET", path, timeout=STREAM_TIMEOUT_S))]
+
+        page = next(self._client._follow(read, deadline))
+        outcomes = [
+            ChunkOutcome(
+                kind=event["kind"],
+                cursor=event["cursor"],
+                chunk=event["chunk"],
+                key=event.get("key"),
+                app=event["app"],
+                app_hash=event["appHash"],
+                workers=event["workers"],
+                checked=event["checked"],
+                files=[self._result_file({**file, "name": file["path"]}) for file in event["files"]],
+                error=event.get("error"),
+            )
+            for event in page["events"]
+        ]
+        return outcomes, page["cursor"], page["isLast"]
 
     def _result_file(self, listed: Mapping[str, str]) -> "ResultFile":
         return ResultFile(_safe_name(listed["name"]), int(listed["size"]), listed["sha256"], self._client)
@@ -283,6 +392,41 @@ class Job:
             if left <= 0:
                 raise TimeoutError(f"job {self.id} has not ended yet")
             time.sleep(min(left, RETRY_S))
+
+
+@dataclass(frozen=True)
+class ChunkOutcome:
+    """A result was accepted or revoked, or a chunk has failed. A revoked or failed chunk may be accepted later."""
+
+    kind: Literal["accepted", "revoked", "failed"]
+    cursor: int
+    chunk: int
+    key: str | None
+    app: str
+    app_hash: str
+    workers: list[str]
+    checked: bool
+    """False if it was accepted on its worker's reputation alone."""
+    files: list["ResultFile"]
+    error: str | None
+
+    @property
+    def revoked(self) -> bool:
+        return self.kind == "revoked"
+
+    def file(self, name: str) -> "ResultFile":
+        """Raises if the outcome has no such file, so that a script cannot overlook a revocation or a failure."""
+        for file in self.files:
+            if file.name == name:
+                return file
+        subject = f"chunk {self.chunk}" if self.key is None else f"the chunk {self.key!r}"
+        if self.kind == "accepted":
+            remedy = f"its files are {[file.name for file in self.files]}"
+            raise NightshiftError("NS_E_BLOB_MISSING", f"the result of {subject} has no file {name}", remedy)
+        if self.kind == "failed":
+            raise NightshiftError("NS_E_CHUNK_FAILED", f"{subject} has failed: {self.error}", "check its kind first")
+        remedy = "check its kind first, and undo what you did with the earlier result; another one will follow"
+        raise NightshiftError("NS_E_RESULT_WRONG", f"the result of {subject} was revoked", remedy)
 
 
 @dataclass(frozen=True)
