@@ -126,6 +126,9 @@ export const hasEnded = (job: Pick<ListedJob, 'run'>): boolean =>
   ['COMPLETED', 'FAILED', 'CANCELLED'].includes(stateOf(job))
 export const isRunning = (job: Pick<ListedJob, 'run'>): boolean => job.run !== null && !hasEnded(job)
 
+/** Such a job has no total, and shows its results so far. */
+export const isOpenEnded = (run: JobView | null): boolean => run?.open?.isClosed === false
+
 /** The share of a job's chunks that have their result, from 0 to 1. */
 export function progressOf(run: JobView | null): number {
   if (run === null) return 0

@@ -12,7 +12,19 @@ import { JobProgressBar, JobStateBadge, State } from '../parts/job-state.tsx'
 import { DataTable } from '../parts/data-table.tsx'
 import { PageHead, Panel } from '../parts/shell.tsx'
 import { FailureNotice, MutedText, sentence, LoadingIndicator } from '../parts/states.tsx'
-import { byc, count, countOf, duration, isQueued, isRunning, short, since, stateOf, type Tone } from '../format.ts'
+import {
+  byc,
+  count,
+  countOf,
+  duration,
+  isQueued,
+  isOpenEnded,
+  isRunning,
+  short,
+  since,
+  stateOf,
+  type Tone
+} from '../format.ts'
 import { type JobListResponse, useFilteredJobs, useJobColumns } from './jobs/jobs.tsx'
 
 const RateChart = lazy(async () => ({ default: (await import('../parts/rate-chart.tsx')).RateChart }))
@@ -141,8 +153,8 @@ function RunningJob({ job }: { job: ListedJob }) {
       </Group>
       <JobProgressBar job={job} />
       <MutedText mt={6} className="numbers">
-        {count(run?.chunks.done ?? 0)} of {countOf(run?.chunks.total ?? 0, 'chunk')}
-        {left}, {byc(run?.cost ?? 0)}
+        {!isOpenEnded(run) && `${count(run?.chunks.done ?? 0)} of ${countOf(run?.chunks.total ?? 0, 'chunk')}${left}, `}
+        {byc(run?.cost ?? 0)}
       </MutedText>
     </div>
   )

@@ -1,5 +1,6 @@
 import type { ListedJob } from '../data.ts'
-import { count, jobTone, jobStateLabel, type JobStatus, progressOf, type Tone } from '../format.ts'
+import { count, isOpenEnded, jobTone, jobStateLabel, type JobStatus, progressOf, type Tone } from '../format.ts'
+import { progressText } from '../../model/open-job.ts'
 
 export const State = ({ tone, children }: { tone: Tone; children: string }) => (
   <span className="state" data-tone={tone}>
@@ -11,6 +12,7 @@ export const JobStateBadge = ({ job }: { job: JobStatus }) => <State tone={jobTo
 
 export function JobProgressBar({ job }: { job: ListedJob }) {
   const { run } = job
+  if (run !== null && isOpenEnded(run)) return <div className="numbers">{progressText(run)}</div>
   const share = progressOf(run)
   const failed = run?.chunks.failed ?? 0
   return (

@@ -10,7 +10,19 @@ import { JobStateBadge } from '../../parts/job-state.tsx'
 import { Mosaic } from '../../parts/mosaic.tsx'
 import { StatTile, NotFoundPage, PageHead, Panel } from '../../parts/shell.tsx'
 import { FailureNotice, Notice, sentence, LoadingIndicator } from '../../parts/states.tsx'
-import { byc, count, duration, hasEnded, isQueued, isRunning, short, shortId, since, stateOf } from '../../format.ts'
+import {
+  byc,
+  count,
+  duration,
+  hasEnded,
+  isOpenEnded,
+  isQueued,
+  isRunning,
+  short,
+  shortId,
+  since,
+  stateOf
+} from '../../format.ts'
 import { commandOfJob } from '../new-job/command-app.ts'
 import { ChainPanel } from './chain.tsx'
 import { ChunkDrawer } from './chunks.tsx'
@@ -25,6 +37,7 @@ import { Timeline } from './timeline.tsx'
 import { SteeringButtons } from './settings.tsx'
 import { reuseLines } from '../../../model/reuse.ts'
 import { ChecksPanel } from './checks.tsx'
+import type { JobView } from '../../../model/job.ts'
 
 export function JobPage({ id }: { id: string }) {
   const query = useApiQuery<{ job: ListedJob }>(`/v1/computing/jobs/${encodeURIComponent(id)}`)
@@ -50,7 +63,7 @@ function JobView({ job }: { job: ListedJob }) {
   const hasChunks = run !== null && run.isCommandJob !== true
   const noun = taskNoun(job)
   const shown = tab ?? (run === null ? 'details' : isDone && hasChunks ? 'results' : 'chunks')
-  const mosaic = hasChunks && run.chunks.total > 0 && (
+  const mosaic = hasChunks && run.chunks.total > 0 && run.open === undefined && (
     <Panel key="mosaic" title="Chunks">
       {chunks.job === job.id && chunks.steps.length > 0 ? (
         <Mosaic chunks={chunks} onOpen={setChunk} />
@@ -116,15 +129,7 @@ function JobView({ job }: { job: ListedJob }) {
           <Panel>
             {hasChunks && <Stages job={job} />}
             <div className="figures" style={{ marginTop: hasChunks ? 22 : 0 }}>
-              <StatTile name={`${noun}s done`} of={count(run.chunks.total)}>
-                {count(run.chunks.done)}
-              </StatTile>
-              {hasEnded(job) ? (
-                <StatTile name="Duration">{duration(job.duration * 1000)}</StatTile>
-              ) : (
-                <StatTile name="Time left">{run.etaMs === undefined ? 'not known yet' : duration(run.etaMs)}</StatTile>
-              )}
-              {!hasEnded(job) && <StatTile name={`${noun}s per second`}>{short(run.rate)}</StatTile>}
+              <ProgressTiles job={job} run={run} />
               <StatTile name="Cost">{byc(run.cost)}</StatTile>
               {Number(run.ownWork) > 0 && <StatTile name="Own machines">{byc(run.ownWork)}</StatTile>}
             </div>
@@ -134,6 +139,31 @@ function JobView({ job }: { job: ListedJob }) {
         {isDone ? [tabs, mosaic] : [mosaic, tabs]}
       </Stack>
       <ChunkDrawer job={job} chunk={chunk} onClose={() => setChunk(undefined)} />
+    </>
+  )
+}
+
+function ProgressTiles({ job, run }: { job: ListedJob; run: JobView }) {
+  const noun = taskNoun(job)
+  if (isOpenEnded(run))
+    return (
+      <>
+        <StatTile name="Results so far">{count(run.chunks.done)}</StatTile>
+        <StatTile name="Results per hour">{short(run.open?.resultsPerHour ?? 0)}</StatTile>
+        <StatTile name="Chunks to do">{count(run.chunks.total - run.chunks.done - run.chunks.failed)}</StatTile>
+      </>
+    )
+  return (
+    <>
+      <StatTile name={`${noun}s done`} of={count(run.chunks.total)}>
+        {count(run.chunks.done)}
+      </StatTile>
+      {hasEnded(job) ? (
+        <StatTile name="Duration">{duration(job.duration * 1000)}</StatTile>
+      ) : (
+        <StatTile name="Time left">{run.etaMs === undefined ? 'not known yet' : duration(run.etaMs)}</StatTile>
+      )}
+      {!hasEnded(job) && <StatTile name={`${noun}s per second`}>{short(run.rate)}</StatTile>}
     </>
   )
 }
