@@ -11,6 +11,8 @@ import { logTail, nodeIsRunning, startNodeProcess } from './node-process.ts'
 import { removeClusterDirectory } from './cleanup.ts'
 
 export interface ThrowAwayCluster {
+  /** of its coordinator */
+  readonly dataDir: string
   /** throws NS_E_CLUSTER with the log tail if the coordinator has exited; it is never restarted */
   readonly connect: () => Promise<Nightshift>
   /**
@@ -60,6 +62,7 @@ export async function throwAwayCluster(options: StandaloneOptions | WorkersOptio
     )
   }
   return {
+    dataDir: coordinator.dataDir,
     connect,
     close: async (isIdle = false) => {
       // It has no sandbox to stop, and its launchers end with it.

@@ -6,7 +6,8 @@ import { type CommandOptions, EXIT, say } from '../output.ts'
 import type { Example } from '../../sdk/examples/catalog.ts'
 import type { ExampleVerdict } from '../../sdk/examples/check.ts'
 import { TERMINAL } from '../terminal.ts'
-import { type ExampleOptions, installExample, runRounds, checkExample } from '../../sdk/examples/run.ts'
+import { type ExampleOptions, installExample, runRounds, runScripted, checkExample } from '../../sdk/examples/run.ts'
+import { hasLabScript } from '../../sdk/examples/lab-script.ts'
 
 export interface CheckedRun {
   readonly exitCode: number
@@ -41,8 +42,13 @@ export async function runAndCheck(example: Example, options: CommandOptions & Ex
 /** Shows each round as a job, and returns the end of the last one that ran. */
 async function runJobs(example: Example, dir: string, options: CommandOptions & ExampleOptions): Promise<JobEnd> {
   const leaving = new WaitController()
+  const { signal } = leaving
   try {
-    return await runRounds(TERMINAL, example, { ...options, dir, signal: leaving.signal }, async (job, isLast) => {
+    if (hasLabScript(dir)) {
+      await runScripted(TERMINAL, example, { ...options, dir, signal })
+      return { exitCode: EXIT.done }
+    }
+    return await runRounds(TERMINAL, example, { ...options, dir, signal }, async (job, isLast) => {
       // With user input, the final result is printed as for any job.
       const end = await runToEnd({ ...job, output: options.output, isStep: options.input === undefined || !isLast })
       return { ...end, ok: end.exitCode === EXIT.done }

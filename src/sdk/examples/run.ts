@@ -7,12 +7,13 @@ import { cacheDirectory } from '../../util/paths.ts'
 import { createScratchDirectory } from '../../fs/scratch-directory.ts'
 import { type Example, libraryOf, prepareExample, withoutSamples } from './catalog.ts'
 import { checkResult, type ExampleVerdict, checkExampleDependencies } from './check.ts'
-import { hasLocalCoordinator } from '../client/connect.ts'
+import { findCoordinator, hasLocalCoordinator } from '../client/connect.ts'
 import { fileBytes } from '../../fs/read-file.ts'
 import type { Frontend } from '../frontend.ts'
 import { withTemporaryCluster } from '../temporary-cluster.ts'
 import type { JobOptions } from '../jobs/options.ts'
 import type { JobTarget } from '../jobs/submit-job.ts'
+import { runLabScript } from './lab-script.ts'
 
 export interface ExampleOptions extends Pick<JobOptions, 'data'> {
   /** user input that replaces the sample data */
@@ -93,6 +94,15 @@ export async function runRounds<End extends { readonly ok: boolean }>(
       await rm(scratch, { recursive: true, force: true })
     }
   }
+}
+
+/** Runs an example whose script submits its work. */
+export async function runScripted(frontend: Frontend, example: Example, options: RoundOptions): Promise<void> {
+  // refuses an input
+  inputOf(example, options.dir, options.input)
+  await withExampleCluster(frontend, options, async cluster => {
+    await runLabScript(frontend, (cluster ?? (await findCoordinator(options.data))).dataDir, options)
+  })
 }
 
 /** Checks the result of a run on the sample data. */
