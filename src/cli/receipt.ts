@@ -129,6 +129,9 @@ function jobLines(
   rerun: { readonly chunks: readonly number[]; readonly seed: string } | undefined
 ): string[] {
   const { confidence, checks } = statement
+  const level = apps.some(app => app.isPlausibilityOnly === true)
+    ? 'none: results are only plausible'
+    : `${confidence.achieved ?? 'none'} % in the long run, ${confidence.asked} % asked for`
   const paidWorkers = statement.workers.filter(({ paid }) => paid !== '0').length
   return present(
     `${file} holds: job ${statement.job}, ${statement.state}, signed by coordinator ${statement.coordinator}`,
@@ -146,7 +149,7 @@ function jobLines(
     ...[...reusedFrom].map(([job, count]) => `  reused      ${counted(count, 'result')} of job ${job}`),
     `  paid        ${formatByc(BigInt(statement.paid))} BYC to ${counted(paidWorkers, 'worker')}; ` +
       counted(statement.executions, 'execution'),
-    `  confidence  ${confidence.achieved ?? 'none'} % in the long run, ${confidence.asked} % asked for; ` +
+    `  confidence  ${level}; ` +
       `${counted(checks.audits, 'result')} audited at random, ${counted(statement.disputes, 'chunk')} ` +
       `with results that differed, ${counted(statement.strikes, 'result')} found wrong, ` +
       `${counted(statement.referenceRuns, 'chunk')} run by the coordinator itself`,

@@ -544,6 +544,8 @@ export interface LiveState {
   }
   /** a reference run was repeated at a later time */
   hasDelayedRepeat?: true
+  /** chunks that have failed for want of a verdict since the result checker last gave one */
+  checkerFailures?: number
   /** chunks whose running comparison began under earlier rules */
   readonly staleChecks: Set<number>
   /** the first chunk that had each of `Comparison.remainders`, and the chunks that share one */

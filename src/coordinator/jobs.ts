@@ -26,6 +26,7 @@ import { discardReused, noteSharedSeed } from './reuse/adopt.ts'
 import { indexChunks } from './job-counts.ts'
 import { reviewClaims } from './billing/back-pay.ts'
 import { noteLeftOut } from './job-stop.ts'
+import { brokenCheckerError } from './verification/pipeline/result-checks.ts'
 
 /**
  * Starts a job. Funds are taken as chunks are leased. Idempotent, so a client can resubmit after an outage.
@@ -155,6 +156,8 @@ export function advanceJob(turn: Turn, job: Job): void {
   const { record } = job
   if (!isJobRunning(job)) return
   reviewEarlyFailure(turn, job)
+  const brokenChecker = brokenCheckerError(job)
+  if (brokenChecker !== undefined) return failJob(turn, job, brokenChecker)
   const isFinishing = record.stopping?.finish !== undefined
   const isDone = record.verified + record.failed === record.chunkCount && !takesChunks(record)
   if (!(isFinishing ? job.active.size === 0 : isDone) || job.late.size > 0) return

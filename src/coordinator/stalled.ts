@@ -1,7 +1,7 @@
 import { resultCheckerOf } from '../model/block.ts'
 import { type Reason, reason, REASON_CODES, type ReasonCode } from '../model/reasons.ts'
 import { independentAmong } from './verification/collusion/hosts.ts'
-import { canRunReference, mayRunReference, runsHere } from './verification/local-checks.ts'
+import { canRunReference, mayRunReference, runsHere, canRunChecker } from './verification/local-checks.ts'
 import { decidesAlone, fixedReplicas, isAdaptive } from './verification/policy.ts'
 import { reachableCredibility } from './verification/reachable-credibility.ts'
 import { attemptsIn } from './attempt.ts'
@@ -104,7 +104,7 @@ function whyNotChecked(state: CoordinatorState, job: Job): Reason | undefined {
 export function whyStalled(turn: Turn, job: Job): Reason | undefined {
   const { state } = turn
   if (job.record.pausedAt !== undefined) return pausedReason(job.record.id)
-  if (job.live.resultChecksDue.size > 0 && hasOwnChecker(job) && !canRunReference(state, job)) {
+  if (job.live.resultChecksDue.size > 0 && hasOwnChecker(job) && !canRunChecker(state, job)) {
     return reason(
       'PLATFORM_NOT_OFFERED',
       `the app's own ${resultCheckerOf(job.record.spec.app.manifest) ?? 'result checker'} ` +

@@ -122,6 +122,8 @@ export interface CoordinatorConfig {
   readonly platforms: readonly string[]
   /** GPUs for those runs; unset: none */
   readonly gpus?: readonly Gpu[]
+  /** cores for sampled checks; default 1 */
+  readonly cores?: number
   /** memory cap of a local run; unset: no limit */
   readonly memoryMiB?: number
   /** container capabilities; unset: none */

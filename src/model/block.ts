@@ -111,7 +111,9 @@ export const ManifestSchema = Type.Object(
     /** globs of the result files that are compared; see `checkedFilesOf` */
     check: Type.Optional(Type.Unknown()),
     /** file of a `self-checked` app that checks one result of a chunk */
-    checker: Type.Optional(Type.String({ minLength: 1, maxLength: 255 }))
+    checker: Type.Optional(Type.String({ minLength: 1, maxLength: 255 })),
+    /** see checker-config.ts */
+    checker_config: Type.Optional(Type.Unknown())
   },
   { additionalProperties: true }
 )

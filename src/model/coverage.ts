@@ -33,6 +33,11 @@ export function describeCoverage({ compared, trusted, proven, unverified, maxWro
   return parts.join('; ')
 }
 
+function describePlausible({ compared }: Coverage, done: number): string {
+  const rest = compared < done ? ', the others unchecked' : ''
+  return `${compared} of ${done} chunks found plausible${rest}; none is proved right`
+}
+
 /** How much of a job other people's machines have computed. */
 export interface VolunteerShare {
   /** the chunks that needed no run on the coordinator or an own worker, of those that the job computed */
@@ -51,17 +56,19 @@ function describeVolunteers({ chunks, of, runs, why }: VolunteerShare): string {
 interface Checks {
   readonly volunteers?: VolunteerShare
   readonly coverage?: Coverage
+  readonly plausibleOnly?: true
   readonly largestAccepted?: AcceptedDifference
   readonly unverifiedParts?: readonly string[]
 }
 
 /** What a job checked and what it let pass, as labelled lines. */
 export function checkRows(
-  { coverage, largestAccepted, unverifiedParts, volunteers }: Checks,
+  { coverage, plausibleOnly, largestAccepted, unverifiedParts, volunteers }: Checks,
   done: number
 ): readonly (readonly [label: string, text: string])[] {
+  const describe = plausibleOnly === true ? describePlausible : describeCoverage
   const rows = [
-    ['checked', coverage && describeCoverage(coverage, done)],
+    ['checked', coverage && describe(coverage, done)],
     ['tolerated', largestAccepted && `the largest difference was in ${describeAccepted(largestAccepted)}`],
     ['unverified', unverifiedParts?.join('; ')],
     ['volunteers', volunteers && describeVolunteers(volunteers)]

@@ -172,6 +172,8 @@ interface VerificationView {
   readonly blindChunks?: number
   /** long-run mean percentage of correct results, and no bound for this job; 0 for a non-deterministic app */
   readonly achieved?: number
+  /** the app's checker cannot prove a result right, so there is no `achieved` */
+  readonly plausibleOnly?: true
   /** executions per accepted result so far */
   readonly overhead: number
   /** the app proved non-deterministic: two runs of one chunk on the coordinator differed */

@@ -1,7 +1,7 @@
 import { join } from 'node:path'
 import { attachExtension, type LoadExtension } from '../coordinator/extension.ts'
 import { JobLogs } from '../coordinator/io/job-logs.ts'
-import { SANDBOX_RUNS } from '../coordinator/io/run-block.ts'
+import { sandboxSlots } from '../coordinator/io/run-block.ts'
 import { preloadPrograms } from '../coordinator/io/run-engine.ts'
 import { loadCoordinator, openingTransfer } from '../coordinator/restore.ts'
 import { LEASE_TTL_MS } from '../coordinator/scheduling/live-leases.ts'
@@ -79,8 +79,8 @@ export async function openCoordinatorData(start: NodeStart<CoordinatorOptions>, 
   const { containers, executors } = await openContainers(start, identity.peerId, machine)
   const { hardware } = machine
   const memoryMiB = Math.floor(hardware.memoryMiB * MEMORY_SHARE)
-  const { gpus } = hardware
-  Object.assign(config, { platforms: [...executors.keys()], gpus, memoryMiB, containers: containers.features })
+  const { gpus, cores } = hardware
+  Object.assign(config, { platforms: [...executors.keys()], gpus, cores, memoryMiB, containers: containers.features })
   selfTests.onChange = () => (config.platforms = selfTests.usable(executors.keys()))
   config.numericClass = await ownNumericClass(hardware)
   log.debug({ platforms: config.platforms }, STARTUP_STAGES.machine)
@@ -151,8 +151,9 @@ async function probeMachine(
     return { hardware, sandboxes: new Map<string, Executor>() }
   }
   const gpus = new GpuPool(hardware.gpus)
+  const slots = sandboxSlots(hardware.cores)
   // each run may use all cores
-  const [slots, cores] = [SANDBOX_RUNS, SANDBOX_RUNS * hardware.cores]
+  const cores = slots * hardware.cores
   return {
     hardware,
     sandboxes: await openExecutors({ isolation, slots, cores, gpus, ready: 0, dataDir, signal, onSelfTest, log })
@@ -169,7 +170,7 @@ async function openContainers(
   const containers = createContainerExecutor(containerOptions, {
     dataDir,
     node,
-    slots: SANDBOX_RUNS,
+    slots: sandboxSlots(hardware.cores),
     cores: hardware.cores,
     coresPerSlot: hardware.cores,
     gpus: new GpuPool(hardware.gpus),

@@ -85,6 +85,7 @@ export interface RecipeApp extends ProvenanceHashes {
   /** by revision of the job's settings */
   readonly earlierSpecHashes?: readonly string[] | undefined
   readonly determinism: Determinism
+  readonly isPlausibilityOnly?: boolean | undefined
   /** describes the files that were delivered without a comparison */
   readonly unverified?: readonly string[] | undefined
   readonly ignoresPosition?: boolean | undefined
@@ -250,7 +251,7 @@ export class JobReceiptCheck {
 
   /** Right results may differ only where the app has a result checker. */
   #checkEquivalence(where: string, { resultHash, verified, by, app }: ChunkLine): void {
-    const determinism = this.apps[app ?? 0]?.determinism
+    const { determinism, isPlausibilityOnly } = this.apps[app ?? 0] ?? {}
     const others = by.filter(one => one.resultHash !== undefined)
     if (others.some(one => one.resultHash === resultHash))
       this.problems.add(where, 'by.resultHash names the result of the chunk itself')
@@ -258,8 +259,11 @@ export class JobReceiptCheck {
       this.problems.add(where, `by.resultHash: results differ, and the app is ${determinism ?? 'unknown'}`)
     if (others.length > 0 && others.length === by.length)
       this.problems.add(where, 'none of the workers listed gave its result')
-    if (verified?.how === 'checked' && determinism !== 'self-checked')
-      this.problems.add(where, `verified.how says checked, and the app is ${determinism ?? 'unknown'}`)
+    if (verified?.how !== 'checked' && verified?.how !== 'plausible') return
+    if (determinism !== 'self-checked')
+      this.problems.add(where, `verified.how says ${verified.how}, and the app is ${determinism ?? 'unknown'}`)
+    else if ((verified.how === 'plausible') !== (isPlausibilityOnly === true))
+      this.problems.add(where, `verified.how says ${verified.how}, which is not what the app's checker finds`)
   }
 
   #checkAttestation(
@@ -343,7 +347,8 @@ export class JobReceiptCheck {
       problems.same('totals', name, totals[name], statement[name])
       if (totals[name] !== statement[name]) differ.push(name)
     }
-    problems.same('totals', 'confidence.achieved', sums.achieved(), statement.confidence.achieved)
+    const achieved = this.apps.some(app => app.isPlausibilityOnly === true) ? undefined : sums.achieved()
+    problems.same('totals', 'confidence.achieved', achieved, statement.confidence.achieved)
     for (const [i, { peer, chunks, paid }] of statement.workers.entries()) {
       const sum = sums.workers[i] ?? { chunks: 0, paid: 0n }
       if (sum.chunks !== chunks || sum.paid.toString() !== paid) {

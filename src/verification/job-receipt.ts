@@ -68,10 +68,20 @@ export type JobStatement = Static<typeof JobStatementSchema>
  * - batch: in a batch whose audited results were right
  * - agreed: independent workers agreed and were credible together
  * - checked: by the app's own checker
+ * - plausible: by a checker that cannot prove a result right
  * - single: one result was enough for the job, or the most credible one in a dispute
  * - reused: in an earlier job, whose receipt says how
  */
-const VERIFICATION_METHODS = ['trusted', 'audited', 'batch', 'agreed', 'checked', 'single', 'reused'] as const
+const VERIFICATION_METHODS = [
+  'trusted',
+  'audited',
+  'batch',
+  'agreed',
+  'checked',
+  'plausible',
+  'single',
+  'reused'
+] as const
 export type VerificationMethod = (typeof VERIFICATION_METHODS)[number]
 
 /** Bound for the file. Real batches have `BATCH_SIZE` results at most. */

@@ -32,6 +32,7 @@ import { recordApproval } from '../../sdk/approval/store.ts'
 import { approveBuild, requireApproval } from '../../sdk/approval/approve.ts'
 import { blockCapabilities } from '../../sdk/approval/capabilities.ts'
 import type { PushOptions } from '../../sdk/push-block.ts'
+import { describeChecker } from '../../model/checker-config.ts'
 
 /** `app` commands work on apps, `engine` commands on partitioners and assemblers. */
 type Noun = 'app' | 'engine'
@@ -193,11 +194,10 @@ async function validate(noun: Noun, dir: string, command: CommandOptions): Promi
   const { block } = await readDirectory(noun, dir)
   const { name, version, type, platform, entrypoint, platform_config: config } = block.manifest
   if (config.container?.startsWith(LOCAL_IMAGE_PREFIX) === true) await readRecipe(dir)
-  printResult(
-    command.output,
-    block,
-    `${name}@${version} is a valid ${type}: ${entrypoint} on ${platform}, ${counted(block.files.length, 'file')}`
-  )
+  const files = counted(block.files.length, 'file')
+  const valid = `${name}@${version} is a valid ${type}: ${entrypoint} on ${platform}, ${files}`
+  const checker = describeChecker(block.manifest)
+  printResult(command.output, block, checker === undefined ? valid : `${valid}; ${checker}`)
 }
 
 async function readDirectory(noun: Noun, dir: string): Promise<BlockDirectory> {

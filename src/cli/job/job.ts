@@ -248,7 +248,8 @@ function disputeText({ chunk, machines, first, largest }: Dispute): string {
   return `chunk ${chunk}, ${machines.join(' and ')}: ${worst}${earliest === worst ? '' : `; first at ${earliest}`}`
 }
 
-function confidenceOf({ replicas, verification: { confidence, achieved, trust } }: JobView): string {
+function confidenceOf({ replicas, verification: { confidence, achieved, trust, plausibleOnly } }: JobView): string {
+  if (plausibleOnly === true) return `none: results are only plausible, trust ${trust}`
   const asked = replicas === undefined ? `${confidence} % asked for` : `${replicas} must agree`
   if (achieved === 0) return `not verified, ${asked}, trust ${trust}`
   return `${achieved === undefined ? 'none reached yet' : `${achieved} % in the long run`}, ${asked}, trust ${trust}`

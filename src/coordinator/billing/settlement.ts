@@ -1,5 +1,5 @@
 import { COALITION, independentAmong } from '../verification/collusion/hosts.ts'
-import { isAdaptive } from '../verification/policy.ts'
+import { usesReputation } from '../verification/policy.ts'
 import { escrowAccount, peerAccount } from '../../ledger/accounts.ts'
 import type { Transfer } from '../../ledger/journal-entry.ts'
 import { asksToSettle, BASE_CREDIT, creditLimit } from '../../ledger/payment-channel.ts'
@@ -21,6 +21,7 @@ import { poolFact } from '../scheduling/pool-scans.ts'
 import { addOwnWork, takeOwnWork } from './own-work.ts'
 import { addDonation } from './donations.ts'
 import { countPaid, setUnpaid } from '../job-counts.ts'
+import { passedChecker } from '../verification/pipeline/checker-verdicts.ts'
 
 /** Maximum delay before a verified result is paid. */
 export const SETTLE_AFTER_MS = 15 * 60_000
@@ -287,7 +288,8 @@ export function donatedMs(job: Job, attempt: Attempt): number {
 /** Records which workers' reputation a paid chunk relied on. See verification/pipeline/paid-results.ts. */
 export function notePaid({ self }: CoordinatorState, job: Job, chunk: Chunk): void {
   const supporters = chunk.reused?.by ?? attemptsIn(chunk, 'SETTLED')
-  if (!isAdaptive(job) || supporters.some(({ worker, own }) => worker === self || own === true)) return
+  if (!usesReputation(job) || passedChecker(job, chunk)) return
+  if (supporters.some(({ worker, own }) => worker === self || own === true)) return
   for (const name of new Set(supporters.flatMap(supporter => [supporter.worker, hostOf(supporter)]))) {
     const paid = job.paidChunks.get(name)
     if (paid === undefined) job.paidChunks.set(name, [chunk.index])

@@ -14,6 +14,7 @@ import { memoryOf } from '../../util/json-memory.ts'
 import { BLOCKS, GUEST_BLOCKS, TAGS } from '../tables.ts'
 import type { ImageCredentials } from './image-credentials.ts'
 import { checkCompareRules } from '../../data/compare/rules.ts'
+import { validateCheckerConfig } from '../../model/checker-config.ts'
 
 /** A block whose files are already uploaded. */
 export interface PushedBlock extends Omit<Block, 'hash'> {
@@ -76,6 +77,7 @@ export class BlockRegistry {
       )
     }
     checkResultChecker(manifest, files)
+    validateCheckerConfig(manifest)
     checkCompareRules(manifest)
     if (paramsSchema !== undefined) await checkSchema(paramsSchema, 'paramsSchema', pushed.by)
     requireRight?.()

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto'
 import { Type } from '@sinclair/typebox'
 import { schemaCheck } from '../../data/blocks/json-file.ts'
-import { JobParams, ManifestSchema, ParamsSchema } from '../../model/block.ts'
+import { JobParams, ManifestSchema, ParamsSchema, type Manifest } from '../../model/block.ts'
 import { FileRefSchema, resultHash, totalSize } from '../../model/files.ts'
 import type { JobSpec } from '../../model/job.ts'
 import { LIMITS } from '../../model/limits.ts'
@@ -32,6 +32,8 @@ import { LONG_OUTPUT_LIST_FILES, acquireUserPermit } from './user-permits.ts'
 import { isAuthoritative } from '../verification/attempt-policy.ts'
 import { ignoresPosition } from '../../model/chunk-position.ts'
 import { determinismOf, uncheckedFilesOf, usesComparator } from '../../model/job-comparison.ts'
+import { hasPlausibleResults, isPlausibilityOnly, isSampled } from '../../model/checker-config.ts'
+import { verdictOn } from '../verification/pipeline/result-groups.ts'
 
 /** The accepted job spec. Receipts are shared, so the input is reduced to counts and a hash. */
 export interface JobRecipe extends Omit<JobSpec, 'source' | 'dataSource' | 'dataDestination'> {
@@ -102,7 +104,7 @@ function statementOf(
   peers: readonly string[]
 ): JobStatement {
   const { id, state, spec, seed } = record
-  const achieved = sums.achieved()
+  const achieved = hasPlausibleResults(spec) ? undefined : sums.achieved()
   return {
     job: id,
     state: state as JobStatement['state'],
@@ -164,7 +166,7 @@ async function* lines({ record, store }: EndedJob, numbers: Numbers, sums: LineS
   for await (const chunk of CHUNKS.values(store, record.id)) {
     const { app } = specOfApp(record.spec, chunk.app ?? 0)
     const rated = hasUnverifiableResults(record) ? { ...chunk, risk: CERTAIN } : chunk
-    const line = lineOf(rated, numbers, app.manifest.determinism === 'self-checked', record.spec)
+    const line = lineOf(rated, numbers, app.manifest, record.spec)
     sums.addChunk(line)
     yield sealLine(line)
   }
@@ -174,7 +176,7 @@ async function* lines({ record, store }: EndedJob, numbers: Numbers, sums: LineS
   }
 }
 
-function lineOf(chunk: Chunk, { workers, batches }: Numbers, isChecked: boolean, spec: JobSpec): ChunkLine {
+function lineOf(chunk: Chunk, { workers, batches }: Numbers, manifest: Manifest, spec: JobSpec): ChunkLine {
   const winners = chunk.state === 'DECIDED' ? attemptsIn(chunk, 'SETTLED') : []
   const revoked = attemptsIn(chunk, 'REVOKED').filter(isPaid)
   return {
@@ -183,7 +185,7 @@ function lineOf(chunk: Chunk, { workers, batches }: Numbers, isChecked: boolean,
     ...(chunk.app === undefined ? {} : { app: chunk.app }),
     inputHash: chunk.input.sha256,
     ...(chunk.state === 'DECIDED' && chunk.value !== undefined
-      ? { resultHash: chunk.value, verified: verifiedBy(chunk, winners, batches, isChecked) }
+      ? { resultHash: chunk.value, verified: verifiedBy(chunk, winners, batches, manifest) }
       : {}),
     by: winners.map(({ worker, epoch, price, own, revision = 0, result: { value, attestation } }) => ({
       worker: numberOf(worker, workers),
@@ -230,7 +232,7 @@ function verifiedBy(
   chunk: Chunk,
   winners: readonly Attempt[],
   batches: ReadonlyMap<string, number>,
-  isChecked: boolean
+  manifest: Manifest
 ): NonNullable<ChunkLine['verified']> {
   const [batch] = winners.flatMap(({ commitment }) => {
     const { id = '', place = 0 } = commitment?.batch ?? {}
@@ -238,7 +240,7 @@ function verifiedBy(
     return line === undefined ? [] : [{ line, place }]
   })
   return {
-    how: verificationMethodOf(chunk, winners, batch !== undefined, isChecked),
+    how: verificationMethodOf(chunk, winners, batch !== undefined, manifest),
     groups: winners.length,
     risk: chunk.risk ?? CERTAIN,
     ...(chunk.disputed ? { disputed: true } : {}),
@@ -250,10 +252,13 @@ function verificationMethodOf(
   chunk: Chunk,
   winners: readonly Attempt[],
   inBatch: boolean,
-  isChecked: boolean
+  manifest: Manifest
 ): VerificationMethod {
   if (winners.some(isAuthoritative)) return 'trusted'
-  if (isChecked) return 'checked'
+  const isChecked = isSampled(manifest)
+    ? verdictOn(chunk, [chunk.value ?? '']) === 'yes'
+    : manifest.determinism === 'self-checked'
+  if (isChecked) return isPlausibilityOnly(manifest) ? 'plausible' : 'checked'
   if (winners.length > 1) return inBatch && chunk.audit !== undefined ? 'audited' : 'agreed'
   // readers recompute the risk of 'batch' from its audits, which say nothing about a non-deterministic app
   return inBatch && !chunk.disputed && chunk.risk !== CERTAIN ? 'batch' : 'single'
@@ -289,6 +294,7 @@ export function readJobRecipe(text: string, chunks: number): readonly RecipeApp[
       ...provenanceHashesOf(task),
       name: `${spec.app.manifest.name}@${spec.app.manifest.version}`,
       determinism: usesComparator(spec) ? 'fuzzy' : determinismOf(spec),
+      isPlausibilityOnly: isPlausibilityOnly(spec.app.manifest),
       unverified: uncheckedFilesOf(spec),
       specHash: textHash(JSON.stringify(task)),
       ignoresPosition: ignoresPosition(spec),

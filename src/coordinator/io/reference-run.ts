@@ -24,6 +24,8 @@ import { type BlockRun, runBlock } from './run-block.ts'
 import { ignoresPosition } from '../../model/chunk-position.ts'
 import { compareStoredResults } from './compare-results.ts'
 import { pinnedCpus } from '../verification/machine-traits.ts'
+import { checkerConfigOf, withCheckerRequirements } from '../../model/checker-config.ts'
+import { checksInParallel } from '../verification/local-checks.ts'
 
 /** Runs a chunk on the coordinator when worker results cannot decide it. */
 export async function runReference(
@@ -118,13 +120,15 @@ export async function runResultChecker(
     if (entrypoint === undefined) return done(await compareStoredResults(io, job, store, index, lists, signal))
     const dirs = await Promise.all(lists.map(async files => await blobInputs(files, store)))
     const base = await chunkTask(store, job, index)
+    const app = withCheckerRequirements(spec.app)
     const run: RunChecker = async extraInputs =>
       await runBlock(io, {
         ...base,
         id: `${id}-check-${index}`,
-        block: { ...spec.app, manifest: { ...spec.app.manifest, entrypoint } },
+        block: { ...app, manifest: { ...app.manifest, entrypoint } },
         extraInputs,
-        limits: resultCheckerLimits(base.limits),
+        limits: resultCheckerLimits(app.manifest, base.limits),
+        skipsQueue: checksInParallel(job),
         signal,
         onLog: (stream, text) => io.logs.add({ jobId: id, chunk: index, epoch: 0 }, entrypoint, stream, text),
         collect: async file => {
@@ -134,6 +138,9 @@ export async function runResultChecker(
         }
       })
     const opinion = await askChecker(run, dirs)
+    // a moment of load on this machine must not cost a volunteer its pay
+    if (opinion.verdict === 'failed' && checkerConfigOf(app.manifest) !== undefined)
+      return done(await askChecker(run, dirs))
     if (opinion.verdict !== undefined) return done(opinion)
     // a check that cannot run is retried indefinitely, so a result whose files prevent it from running must fail
     const empty = dirs.map(() => [])

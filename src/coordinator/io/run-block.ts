@@ -21,6 +21,8 @@ export interface BlockRun
   readonly images: JobSpec['images']
   /** runs the `through` commands of the app instead of its entrypoint, without its secrets */
   readonly isThrough?: boolean
+  /** does not wait for the user's other runs, because the caller limits their number */
+  readonly skipsQueue?: boolean
 }
 
 /**
@@ -81,7 +83,10 @@ export async function runBlock(io: CoordinatorIo, run: BlockRun): Promise<TaskOu
   const scope = user === io.state.config.user ? '' : `/${block.hash}`
   const withCache = hasCache ? { ...task, ...io.caches?.forTask(user + scope, task) } : task
   return await runWithCheckpoints(
-    async (part, partIo) => await runQueuedForUser(executor, user ?? '', part, partIo),
+    async (part, partIo) =>
+      run.skipsQueue === true
+        ? await executor.run(part, partIo)
+        : await runQueuedForUser(executor, user ?? '', part, partIo),
     withCache,
     { signal: run.signal, collect: run.collect, imagePart, ...(run.onLog === undefined ? {} : { onLog: run.onLog }) },
     checkpointSettingsOf(manifest)
@@ -111,7 +116,12 @@ export function requireSandboxFor(io: CoordinatorIo, user: string, { manifest, i
 /**
  * Concurrent sandbox runs per platform. Each user gets one, since a run can take a day and must not block other users.
  */
-export const SANDBOX_RUNS = 4
+const QUEUED_RUNS = 4
+
+/** Sampled checks run beside the queued runs, one on each core. */
+export function sandboxSlots(cores: number): number {
+  return QUEUED_RUNS + cores
+}
 
 /** Executors also run without a coordinator, under `engine test`. */
 const queues = new WeakMap<Executor, Limiter>()

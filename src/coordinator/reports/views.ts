@@ -29,6 +29,7 @@ import { rangesText } from '../../model/partial-result.ts'
 import { present } from '../../util/format.ts'
 import { appLabel } from '../job-app.ts'
 import { viewOpenJob } from './open-job.ts'
+import { hasPlausibleResults } from '../../model/checker-config.ts'
 
 function engineName(choice: EngineChoice): string {
   return 'builtin' in choice ? choice.builtin : `${choice.block.manifest.name}@${choice.block.manifest.version}`
@@ -73,6 +74,7 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
       trust: record.spec.config.trust,
       checks: { ...record.checks, backtracked: record.checks.revoked },
       ...(achieved === undefined ? {} : { achieved }),
+      ...(hasPlausibleResults(record.spec) ? { plausibleOnly: true } : {}),
       coverage: checkCoverageOf(record),
       differences: record.differences,
       tolerance: record.spec.config.tolerance,

@@ -20,10 +20,11 @@ import { appSeedOf } from '../scheduling/chunk-seed.ts'
 import { specOfApp, specOfRevision, taskHashOf, taskOf } from '../scheduling/task.ts'
 import type { CoordinatorState } from '../state.ts'
 import { hasUnverifiableResults } from '../verification/pipeline/summary.ts'
-import { fixedReplicas } from '../verification/policy.ts'
+import { fixedReplicas, hasSampledChecker } from '../verification/policy.ts'
 import { accuserIn, isDistrusted, isStruck, passesFor, reputationOf } from '../verification/trust.ts'
 import { pick } from '../../util/pick.ts'
 import { ignoresPosition } from '../../model/chunk-position.ts'
+import { checkerConfigOf, isSampled } from '../../model/checker-config.ts'
 
 type Result = Omit<ReusedResult, 'index' | 'files'>
 
@@ -75,7 +76,12 @@ export class ReuseRules {
     if ([...reputationOf(state, worker).strikes, ...host.strikes].some(at => at >= leasedAt)) return true
     // a worker that fails a check without a strike loses only its passes
     const isAdaptive = spec.config.replicas === undefined && spec.app.manifest.determinism !== 'self-checked'
-    return isAdaptive && isAlone && !trusted && passesFor(state, job, worker, now, network) === 0
+    return (
+      (isAdaptive || isSampled(spec.app.manifest)) &&
+      isAlone &&
+      !trusted &&
+      passesFor(state, job, worker, now, network) === 0
+    )
   }
 
   #isVerified({ value, risk, reused: { by } }: Result, { comparesStrictly }: EarlierApp): boolean {
@@ -93,7 +99,7 @@ export class ReuseRules {
       if (!comparesStrictly && !wereEqual) return false
     }
     const replicas = fixedReplicas(this.#job)
-    if (replicas !== undefined)
+    if (replicas !== undefined && !hasSampledChecker(this.#job))
       return new Set(runs.map(hostOf)).size >= replicas || (comparesStrictly && (before.replicas ?? 0) >= replicas)
     if (isTrusted || risk <= this.#job.policy.epsilon * CERTAIN) return true
     return before.replicas === undefined && before.confidence >= asked.confidence
@@ -126,7 +132,13 @@ function programOf(spec: JobSpec): string {
 
 function comparesAsStrictly(before: JobSpec, spec: JobSpec): boolean {
   const rulesOf = ({ app: { manifest } }: JobSpec): string =>
-    JSON.stringify([manifest.determinism, manifest.comparator, manifest.checker, manifest.compare])
+    JSON.stringify([
+      manifest.determinism,
+      manifest.comparator,
+      manifest.checker,
+      manifest.compare,
+      checkerConfigOf(manifest)
+    ])
   const hasOwnRulesOfNewJob = (config: ComparedSpec['config']): boolean =>
     config.determinism === spec.config.determinism &&
     JSON.stringify(config.compare) === JSON.stringify(spec.config.compare)

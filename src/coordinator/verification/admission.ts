@@ -3,7 +3,7 @@ import type { CoordinatorState } from '../state.ts'
 import { secretsOf } from '../../model/block.ts'
 import { reason, type Reason } from '../../model/reasons.ts'
 import { provedNondeterministic } from './comparability.ts'
-import { canRunReference } from './local-checks.ts'
+import { canRunChecker } from './local-checks.ts'
 import { decidesAlone } from './policy.ts'
 import { isProven, isTrusted, passesFor } from './trust.ts'
 import { hasOwnChecker } from './pipeline/checker-verdicts.ts'
@@ -37,7 +37,8 @@ export function trustObstacle(state: CoordinatorState, job: Job, worker: string,
     return reason(
       'NOT_TRUSTED',
       'the app checks results with a script of its own, and this coordinator lacks what the app asks for, such as a ' +
-        'GPU or the internet: name workers with "coordinator --trust <peer>"'
+        'GPU or the internet: name workers with "coordinator --trust <peer>". A checker that needs no GPU can say so ' +
+        'in "checker_config"'
     )
   if (secretsOf(job.record.spec.app).length > 0)
     return reason('NOT_TRUSTED', 'the app is given secrets, which only trusted workers may read')
@@ -70,5 +71,5 @@ function lacksResultChecker(state: CoordinatorState, job: Job): boolean {
   const { app, config } = job.record.spec
   const isCredible = app.manifest.determinism === 'fuzzy' && config.replicas === 1
   if (!hasOwnChecker(job) || isCredible) return false
-  return state.config.platforms.includes(job.needs.platform) && !canRunReference(state, job)
+  return state.config.platforms.includes(job.needs.platform) && !canRunChecker(state, job)
 }

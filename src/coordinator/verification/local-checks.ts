@@ -2,11 +2,16 @@ import type { Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 import { missingTools } from '../../model/machine-tools.ts'
 import { pickGpus } from '../../model/gpu-selection.ts'
+import type { GpuRequest } from '../../model/gpu.ts'
 import { isLendable } from '../../model/machine.ts'
 import { parseAttempt } from '../../model/task.ts'
 import { coordinatorClass, isVerifiable, provedNondeterministic } from './comparability.ts'
-import { fixedReplicas } from './policy.ts'
+import { fixedReplicas, hasSampledChecker } from './policy.ts'
 import { allWorkersDiffer } from './restrictions.ts'
+import { withCheckerRequirements } from '../../model/checker-config.ts'
+import { gpuRequestOf } from '../../model/device-requirements.ts'
+import { resultCheckerLimits } from '../../data/blocks/result-checker.ts'
+import { appLimits } from '../scheduling/task.ts'
 
 /** Concurrent reference runs and result checks per user. */
 const [REFERENCE_RUNS, RESULT_CHECKS] = [1, 2]
@@ -20,12 +25,30 @@ export function mayRunReference(state: CoordinatorState, job: Job): boolean {
 
 /** Whether one more result of this job may be checked now. */
 export function mayCheckResult(state: CoordinatorState, job: Job): boolean {
-  return hasSlot(state, job, state.resultChecks, RESULT_CHECKS)
+  const isParallel = checksInParallel(job)
+  // counted apart, or long sampled checks would starve the comparisons of other jobs
+  const similar = [...state.resultChecks].filter(key => checksInParallel(jobOf(state, key) ?? job) === isParallel)
+  if (!isParallel) return hasSlot(state, job, similar, RESULT_CHECKS)
+  const { cores = 1, memoryMiB = Infinity } = state.config
+  const { spec } = job.record
+  const { manifest } = withCheckerRequirements(spec.app)
+  const byCores = cores / Math.max(1, manifest.device_requirements.min_cpu ?? 1)
+  const byMemory = memoryMiB / resultCheckerLimits(manifest, appLimits(spec)).memoryMiB
+  return hasSlot(state, job, similar, Math.max(1, Math.floor(Math.min(byCores, byMemory))))
 }
 
-function hasSlot({ jobs }: CoordinatorState, { record }: Job, busy: ReadonlySet<string>, limit: number): boolean {
-  const isOwn = (key: string): boolean => jobs.get(parseAttempt(key).jobId)?.record.user === record.user
-  return busy.size < limit * MAX_CONCURRENT_USERS && [...busy].filter(isOwn).length < limit
+/** True if the job's checks bypass the queue in which a user's runs on the coordinator take turns. */
+export function checksInParallel(job: Job): boolean {
+  return hasSampledChecker(job) && checkerGpusOf(job) === 0
+}
+
+function jobOf({ jobs }: CoordinatorState, key: string): Job | undefined {
+  return jobs.get(parseAttempt(key).jobId)
+}
+
+function hasSlot(state: CoordinatorState, { record }: Job, busy: Iterable<string>, limit: number): boolean {
+  const users = Array.from(busy, key => jobOf(state, key)?.record.user)
+  return users.length < limit * MAX_CONCURRENT_USERS && users.filter(user => user === record.user).length < limit
 }
 
 /**
@@ -34,18 +57,33 @@ function hasSlot({ jobs }: CoordinatorState, { record }: Job, busy: ReadonlySet<
  */
 export function canRunReference(state: CoordinatorState, job: Job, numericClass?: string): boolean {
   return (
-    state.config.platforms.includes(job.needs.platform) &&
-    (job.needs.platform !== 'host' || hasTools(state, job)) &&
-    (job.needs.platform !== 'docker' || hasContainers(state, job)) &&
-    hasGpus(state, job) &&
+    hasPlatform(state, job) &&
+    hasGpus(state, job, job.needs.gpus.length > 0 ? job.needs.gpus : job.needs.gpuCount) &&
     job.live.isTooLargeHere !== true &&
     (numericClass === undefined || numericClass === coordinatorClass(state, job))
   )
 }
 
+/** True when this coordinator can run the app's own result checker, which may need less than the app. */
+export function canRunChecker(state: CoordinatorState, job: Job): boolean {
+  return hasPlatform(state, job) && hasGpus(state, job, checkerGpusOf(job))
+}
+
+function checkerGpusOf({ record }: Job): GpuRequest {
+  const wanted = gpuRequestOf(withCheckerRequirements(record.spec.app).manifest) ?? 0
+  return typeof wanted === 'number' || wanted.length > 0 ? wanted : 0
+}
+
+function hasPlatform(state: CoordinatorState, job: Job): boolean {
+  return (
+    state.config.platforms.includes(job.needs.platform) &&
+    (job.needs.platform !== 'host' || hasTools(state, job)) &&
+    (job.needs.platform !== 'docker' || hasContainers(state, job))
+  )
+}
+
 /** Without the GPUs, every reference run would fail its chunk, so one wrong result would end the job. */
-function hasGpus({ config: { gpus = [], containers } }: CoordinatorState, { needs }: Job): boolean {
-  const wanted = needs.gpus.length > 0 ? needs.gpus : needs.gpuCount
+function hasGpus({ config: { gpus = [], containers } }: CoordinatorState, { needs }: Job, wanted: GpuRequest): boolean {
   if (wanted === 0) return true
   const obstacle = needs.platform === 'docker' ? containers?.gpus?.obstacle : undefined
   return obstacle === undefined && pickGpus(gpus.filter(isLendable), wanted) !== undefined

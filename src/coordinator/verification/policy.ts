@@ -5,6 +5,7 @@ import { comparesByClass } from './comparability.ts'
 import { TRUSTED_AUDIT_RATE } from '../../verification/audit-draw.ts'
 import { auditRate } from '../../verification/worker-reputation.ts'
 import { isProven, isTrusted, passesFor, reputationLevelOf } from './trust.ts'
+import { isSampled } from '../../model/checker-config.ts'
 
 /**
  * How one worker's results are verified in one job (docs/verification.md).
@@ -13,13 +14,15 @@ import { isProven, isTrusted, passesFor, reputationLevelOf } from './trust.ts'
  * - `fixed`: a fixed number of replicas, or the app's checker, decides regardless of reputation.
  * - `audited`: chunks run once, and a random sample of each batch runs again.
  * - `probation`: every chunk also runs on other hosts.
+ *
+ * Under a sampled checker, a check takes the place of the further run in the last two.
  */
 export type VerificationPolicy = 'trusted' | 'fixed' | 'audited' | 'probation'
 
 /** Not cached: a verified result or a strike can change the policy in the middle of a job. */
 export function verificationPolicy(state: CoordinatorState, job: Job, worker: string, now: number): VerificationPolicy {
   if (decidesAlone(state, job, worker, now)) return 'trusted'
-  if (!isAdaptive(job)) return 'fixed'
+  if (!usesReputation(job)) return 'fixed'
   return isProven(state, job, worker, now) ? 'audited' : 'probation'
 }
 
@@ -40,9 +43,18 @@ export function mayCollude({ state, now }: Turn, job: Job, worker: string): bool
   return !isTrusted(state, worker, now, job.record.user)
 }
 
-/** True when the reputation of a job's workers decides how its chunks are checked. */
+/** True when workers verify each other, in as many runs as their reputation requires. */
 export function isAdaptive(job: Job): boolean {
   return fixedReplicas(job) === undefined
+}
+
+export function hasSampledChecker({ record }: Job): boolean {
+  return isSampled(record.spec.app.manifest)
+}
+
+/** True when results of proven workers are accepted by sample, and so must be reviewed if one of them is caught. */
+export function usesReputation(job: Job): boolean {
+  return isAdaptive(job) || hasSampledChecker(job)
 }
 
 /** Independent results a chunk is expected to need at most, before anything goes wrong. */

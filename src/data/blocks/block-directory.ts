@@ -20,6 +20,7 @@ import { RootedDir } from '../../fs/rooted-dir.ts'
 import { tryLstat } from '../../fs/entries.ts'
 import { type DirectoryFile, listDirectoryFiles } from '../../fs/list-files.ts'
 import { checkCompareRules } from '../compare/rules.ts'
+import { validateCheckerConfig } from '../../model/checker-config.ts'
 
 /** A block on disk. */
 export interface BlockDirectory {
@@ -59,6 +60,7 @@ export async function readBlock(givenPath: string, kind?: BlockKind): Promise<Bl
   const files: FileRef[] = []
   for (const file of listing) files.push(await hashFile(file))
   checkResultChecker(manifest, files)
+  validateCheckerConfig(manifest)
   checkCompareRules(manifest)
   const paramsSchema = await readSchema(dir)
   const template = await readBlockTemplate(dir)

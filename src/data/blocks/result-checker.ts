@@ -1,5 +1,6 @@
-import { CHECKER_EXIT, type Verdict } from '../../model/block.ts'
-import type { InputFile, Limits, Task, TaskOutcome } from '../../model/task.ts'
+import { CHECKER_EXIT, type Verdict, type Manifest } from '../../model/block.ts'
+import { type InputFile, type Limits, MIN_APP_MEMORY_MIB, type Task, type TaskOutcome } from '../../model/task.ts'
+import { checkerConfigOf } from '../../model/checker-config.ts'
 
 /** A result checker's input comes from untrusted workers. */
 const TIMEOUT_MS = 60_000
@@ -16,9 +17,16 @@ export interface ResultCheckerOutcome {
 /** Runs the script once with these input directories. */
 export type RunChecker = (extraInputs: NonNullable<Task['extraInputs']>) => Promise<TaskOutcome>
 
-/** Limits of a result checker: the memory of its app, but less time. */
-export function resultCheckerLimits(app: Limits): Limits {
-  return { ...app, wallMs: Math.min(app.wallMs, TIMEOUT_MS), outputBytes: SCRATCH_BYTES }
+/** Limits of a result checker: the memory of its app, but less time, unless the manifest gives it its own. */
+export function resultCheckerLimits(manifest: Manifest, app: Limits): Limits {
+  const { timeout, device_requirements: device } = checkerConfigOf(manifest) ?? {}
+  const memoryGiB = device?.min_memory
+  return {
+    ...app,
+    wallMs: timeout === undefined ? Math.min(app.wallMs, TIMEOUT_MS) : timeout * 1000,
+    memoryMiB: memoryGiB === undefined ? app.memoryMiB : Math.max(MIN_APP_MEMORY_MIB, Math.ceil(memoryGiB * 1024)),
+    outputBytes: SCRATCH_BYTES
+  }
 }
 
 /** Runs a checker on one result, in RESULT_DIR. */

@@ -40,6 +40,8 @@ import { ignoresPosition } from '../../model/chunk-position.ts'
 import { ignoredShebang } from '../../runtime/entry-commands.ts'
 import { LocalImages } from './local-images.ts'
 import type { MachineVariant } from './machine-variants.ts'
+import { checkerConfigOf, withCheckerRequirements } from '../../model/checker-config.ts'
+import { resultCheckerLimits } from '../../data/blocks/result-checker.ts'
 
 /** One run of a block. */
 export interface SandboxRun {
@@ -49,8 +51,8 @@ export interface SandboxRun {
   readonly chunk?: Omit<EnvironmentInput, 'kind' | 'params'>
   /** directory for the result files; without it they are discarded */
   readonly out?: string
-  /** overrides the manifest's entrypoint */
-  readonly entrypoint?: string
+  /** runs this result checker instead of the entrypoint */
+  readonly checker?: string
   readonly extraInputs?: Task['extraInputs']
   readonly variant?: MachineVariant
   /** reuse the process of the previous warm run */
@@ -144,7 +146,7 @@ interface RunnerOptions {
 
 interface BlockRun
   extends
-    Pick<SandboxRun, 'input' | 'entrypoint' | 'extraInputs' | 'onLog' | 'isWarm' | 'variant'>,
+    Pick<SandboxRun, 'input' | 'checker' | 'extraInputs' | 'onLog' | 'isWarm' | 'variant'>,
     Pick<TaskIo, 'collect'> {
   readonly chunk: Omit<EnvironmentInput, 'kind'>
 }
@@ -178,7 +180,7 @@ export async function openBlockRunner(
     id: given.chunk.taskId,
     kind,
     platform,
-    entrypoint: given.entrypoint ?? block.manifest.entrypoint,
+    entrypoint: given.checker ?? block.manifest.entrypoint,
     bundle,
     bundleKey: block.hash,
     input: { directory: IO_DIRECTORIES[kind].input, files: given.input },
@@ -190,10 +192,18 @@ export async function openBlockRunner(
     limits,
     ...(platform === 'docker' ? { container } : platformSettingsOf(block, {}))
   })
+  // as on a coordinator, so that a test shows whether the checker's own limits suffice
+  const asChecker = (task: Task): Task => {
+    if (checkerConfigOf(block.manifest) === undefined) return task
+    const images = container === undefined ? {} : { [block.hash]: container.image }
+    const settings =
+      platform === block.manifest.platform ? platformSettingsOf(withCheckerRequirements(block), images) : {}
+    return { ...task, ...settings, limits: resultCheckerLimits(block.manifest, limits) }
+  }
   const run: BlockRunner['run'] = async (given, signal = new AbortController().signal) =>
     await runWithCheckpoints(
       async (part, io) => await pool.run(executor, part, io),
-      taskOf(given),
+      given.checker === undefined ? taskOf(given) : asChecker(taskOf(given)),
       { signal, imagePart, onLog: given.onLog, collect: given.collect },
       checkpointSettingsOf(block.manifest)
     )

@@ -174,7 +174,7 @@ async function problemsOf(
   if (script === undefined) return await differencesOf(runs)
   const run: RunChecker = async extraInputs => {
     const { out: _, ...rest } = given
-    return (await sandbox.run({ ...rest, entrypoint: script, extraInputs }, signal)).outcome
+    return (await sandbox.run({ ...rest, checker: script, extraInputs }, signal)).outcome
   }
   const [first, ...others] = runs.map(({ dir, files }) =>
     files.map(file => sandboxFile(file, () => fileBytes(pathIn(dir, file), { end: file.size })))

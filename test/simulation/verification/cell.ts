@@ -48,6 +48,8 @@ export interface Cell {
   readonly isShort?: boolean
   /** the length of a real task, on lenders with one slot each; default: a tenth of a second */
   readonly longTaskMs?: number
+  /** the app has a sampled checker, which with `plausibility` gives no strikes */
+  readonly checker?: 'sampled' | 'plausibility' | undefined
 }
 
 export interface Outcome {
@@ -58,6 +60,8 @@ export interface Outcome {
   /** the bound that the job states */
   readonly maxWrong: number
   readonly executions: number
+  /** runs of the comparator or checker */
+  readonly checks: number
   /** Honest workers that are banned without two strikes for results that they miscomputed. */
   readonly honestBanned: number
   /** Honest workers that are banned with two such strikes. No policy can tell them from attackers. */
@@ -75,6 +79,12 @@ function expensiveJob(id: string, cores: number, manifest: Partial<Manifest>): J
     estimate: EXPENSIVE_TASK_MS / 1000
   }
   return simulatedJob(id, config, UNLIMITED_FUNDS, { ...manifest, device_requirements: { min_cpu: cores } })
+}
+
+function checkerSettings({ checker }: Cell): Partial<Manifest> {
+  if (checker === undefined) return {}
+  const config = { sampled: true, plausibility_only: checker === 'plausibility' }
+  return { determinism: 'self-checked', checker: 'check.wasm', checker_config: config }
 }
 
 /** Simulates one network under the production policy until its job ends. */
@@ -122,7 +132,7 @@ export function runCell(cell: Cell, seed: number): Outcome {
   const chunks = workers * chunksEach
   let submittedAt = 0
   const submit = (id: string): void => {
-    const manifest = { determinism, ...container } as const
+    const manifest = { determinism, ...container, ...checkerSettings(cell) } as const
     const budget = proven ? 90_000_000_000n : 900_000_000_000n
     let job = simulatedJob(id, { replicas: undefined, taskTimeout: 600 }, budget, manifest)
     if (isExpensive) job = expensiveJob(id, cores, manifest)
@@ -146,6 +156,7 @@ export function runCell(cell: Cell, seed: number): Outcome {
     submit(EARLIER)
     while (isProgressing(EARLIER)) network.run(sliceMs)
   }
+  const earlierChecks = network.resultChecks.length
   submit(ID)
   const banned = (name: string): boolean => {
     const reputation = network.coordinator.reputations.get(name) ?? newWorkerReputation(name)
@@ -177,6 +188,7 @@ export function runCell(cell: Cell, seed: number): Outcome {
     wrong: network.wrong(ID).length,
     maxWrong: (job && checkCoverageOf(job.record)?.maxWrong) ?? 0,
     executions: job?.record.executions ?? 0,
+    checks: network.resultChecks.length - earlierChecks,
     honestBanned: bannedHonest.filter(name => !isFaulty(name)).length,
     faultyBanned: bannedHonest.filter(isFaulty).length,
     paidForNothing:

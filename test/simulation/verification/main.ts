@@ -16,6 +16,8 @@ const { values } = parseArgs({
     /** Core-hours per chunk. Disables reference runs. */
     hours: { type: 'string' },
     chunks: { type: 'string' },
+    /** `sampled` or `plausibility`: a sampled checker verifies the results, and its runs are reported */
+    checker: { type: 'string' },
     /** for each seed, attack and size */
     'short-jobs': { type: 'string', default: '20' },
     'min-chunks': { type: 'string' },
@@ -26,6 +28,8 @@ const { values } = parseArgs({
 const isExpensive = values.hours !== undefined
 const pools = (values.workers ?? (isExpensive ? '10,20' : values.quick ? '4,10' : '4,10,40')).split(',').map(Number)
 const shares = (values.share ?? (values.quick || isExpensive ? '0.3' : '0.1,0.2,0.3,0.4')).split(',').map(Number)
+const checker = (['sampled', 'plausibility'] as const).find(kind => kind === values.checker)
+if (checker !== values.checker) throw new Error('--checker is sampled or plausibility')
 const attacks = ATTACKS.filter(name => values.attack === undefined || name === values.attack)
 const seeds = Array.from({ length: Number(values.runs) }, (_, i) => Number(values.seed) + i)
 const chunksEach = Number(values.chunks ?? (isExpensive ? 10 : 100))
@@ -37,7 +41,7 @@ const lengths = isExpensive ? [0] : values.seconds.split(',').map(seconds => 100
 
 function withLengths(cell: Cell, index: number): readonly Cell[] {
   const chosen = values.quick ? [lengths[(index + Number(values.seed)) % lengths.length] ?? 0] : lengths
-  return chosen.map(longTaskMs => (longTaskMs === 0 ? cell : { ...cell, longTaskMs }))
+  return chosen.map(longTaskMs => ({ ...cell, checker, ...(longTaskMs === 0 ? {} : { longTaskMs }) }))
 }
 
 const noisyPool = pools[Number(values.seed) % pools.length]
@@ -71,7 +75,7 @@ function formatMetrics(cell: Cell): string {
   const outcomes = runs.filter(run => run.cell === cell).map(({ outcome }) => outcome)
   const wrong = Math.max(...outcomes.map(outcome => outcome.wrong / outcome.chunks))
   const cost =
-    outcomes.reduce((sum, { executions }) => sum + executions, 0) /
+    outcomes.reduce((sum, { executions, checks }) => sum + (checker === undefined ? executions : checks), 0) /
     outcomes.reduce((sum, { chunks }) => sum + chunks, 0)
   return `${(wrong * 100).toFixed(2)} % ${cost.toFixed(2)}`.padStart(14)
 }
@@ -79,7 +83,7 @@ function formatMetrics(cell: Cell): string {
 for (const [workers, ms] of pools.flatMap(size => lengths.map(length => [size, length] as const))) {
   const ofPool = cells.filter(cell => cell.workers === workers && (cell.longTaskMs ?? 0) === ms)
   console.log(
-    `\n${workers} workers, ${ms === 0 ? 'short tasks' : `tasks of ${ms / 1000} s`}: worst share of wrong results accepted, and executions per chunk`
+    `\n${workers} workers, ${ms === 0 ? 'short tasks' : `tasks of ${ms / 1000} s`}: worst share of wrong results accepted, and ${checker === undefined ? 'executions' : 'checks'} per chunk`
   )
   for (const cell of ofPool.filter(({ share }) => share === 0))
     console.log(`  ${nameOf(cell).padEnd(46)}${formatMetrics(cell)}`)

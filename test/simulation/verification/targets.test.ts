@@ -9,6 +9,7 @@ const OUTCOME = {
   wrong: 50,
   maxWrong: 50,
   executions: 6000,
+  checks: 0,
   honestBanned: 0,
   faultyBanned: 0,
   paidForNothing: 0n

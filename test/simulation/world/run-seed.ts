@@ -120,6 +120,7 @@ function planJob(world: World, plan: PlannedJob, index: number): void {
       ...(plan.app.judged === undefined
         ? {}
         : { determinism: plan.app.judged, comparator: 'like.wasm', checker: 'check.wasm' }),
+      ...(plan.checkerConfig === undefined ? {} : { checker_config: plan.checkerConfig }),
       ...(plan.checkpointIntervalS === undefined
         ? {}
         : { platform_config: { checkpoint: { interval: plan.checkpointIntervalS } } })

@@ -22,6 +22,7 @@ export interface PlannedJob {
   readonly replicas: number | undefined
   /** In percent; default 99. Lower values prove workers after a few results, so they run audited batches. */
   readonly confidence?: number
+  readonly checkerConfig?: { readonly sampled: boolean; readonly plausibility_only?: boolean } | undefined
   readonly budget: bigint
   readonly jobTimeoutS: number
   readonly allowPartial: boolean
@@ -205,9 +206,10 @@ function withResultChecker(job: PlannedJob, runsReference: boolean): PlannedJob 
   const judged = runsReference
     ? ([undefined, 'fuzzy', undefined, 'self-checked'] as const)[(job.at + job.chunks + job.app.taskMs) % 4]
     : undefined
-  return judged === undefined
-    ? job
-    : { ...job, app: { ...job.app, judged }, replicas: judged === 'self-checked' ? undefined : job.replicas }
+  if (judged === undefined) return job
+  if (judged === 'fuzzy') return { ...job, app: { ...job.app, judged } }
+  const checkerConfig = [undefined, { sampled: true }, { sampled: true, plausibility_only: true }][job.at % 3]
+  return { ...job, app: { ...job.app, judged }, replicas: undefined, checkerConfig }
 }
 
 /**
@@ -215,7 +217,7 @@ function withResultChecker(job: PlannedJob, runsReference: boolean): PlannedJob 
  * faults. Derived from existing draws.
  */
 function withBatches(job: PlannedJob): PlannedJob {
-  const soon =
-    job.replicas === undefined && job.app.judged === undefined && (job.at + job.chunks + job.app.taskMs) % 2 === 0
+  const isPlain = job.replicas === undefined && job.app.judged === undefined
+  const soon = job.checkerConfig !== undefined || (isPlain && (job.at + job.chunks + job.app.taskMs) % 2 === 0)
   return soon ? { ...job, confidence: job.chunks % 2 === 0 ? 80 : 90 } : job
 }

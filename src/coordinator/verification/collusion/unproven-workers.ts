@@ -1,4 +1,4 @@
-import { isOnProbation } from '../policy.ts'
+import { isOnProbation, isAdaptive } from '../policy.ts'
 import { UNPROVEN_SHARE } from '../../../verification/worker-reputation.ts'
 import { hostOf, revealedAttempts } from '../../attempt.ts'
 import { canAfford } from '../../billing/agreements.ts'
@@ -56,10 +56,11 @@ export function countBegun(turn: Turn, job: Job, chunk: Chunk, worker: WorkerVie
 /** Share of the chunks so far that unproven workers may always begin, so that a long job goes on proving them. */
 export const RUNNING_SHARE = 0.2
 
-/** True if half the hosts are proven and unproven workers have used their share. */
+/** True if half the hosts are proven and unproven workers have used their share. A checker has no accomplices. */
 export function isUnprovenShareUsed(turn: Turn, job: Job, proven: readonly WorkerView[]): boolean {
   const share = Math.max(1, UNPROVEN_SHARE * job.record.chunkCount, RUNNING_SHARE * job.freshFrom)
   return (
+    isAdaptive(job) &&
     job.record.strangers >= share &&
     (factsOf(turn, job).isHalfProven ??=
       2 * independentAmong(eligibleStarters(turn, job, proven)) >=

@@ -35,7 +35,7 @@ import { decideAuditedResult, decideChunk, decideLateResults, workersOftenDiffer
 import { markNondeterministic } from './nondeterminism.ts'
 import { askForReveal, askForReveals } from './reveal-requests.ts'
 import { revokeResult } from './unpaid-results.ts'
-import { chargeHost, demoteWorker, giveUpChunk, rejectAndStrike, rejectWrongResult } from './strikes.ts'
+import { demoteWorker, giveUpChunk, rejectByChecker, rejectWrongResult } from './strikes.ts'
 import { isAuthoritative } from '../attempt-policy.ts'
 import { dropCheckpoint } from '../../checkpoints.ts'
 import { compareContentExactly, ignoreStderr } from '../comparison.ts'
@@ -101,12 +101,8 @@ function applyPlan(turn: Turn, job: Job, chunk: Chunk, plan: Plan): boolean {
       if (plan.differs) markNondeterministic(turn, job, chunk)
       endAttempt(turn, { job, chunk, attempt: plan.repeat }, 'RECALLED', plan.differs ? UNVERIFIABLE : REPEATED)
       return true
-    case 'strike':
-      for (const attempt of plan.attempts) {
-        const text = `the app's checker finds its result ${attempt.result.value.slice(0, 12)} wrong`
-        rejectAndStrike(turn, { job, chunk, attempt }, 'WRONG_RESULT', text)
-        chargeHost(turn, { job, chunk, attempt }, 'no')
-      }
+    case 'reject':
+      for (const attempt of plan.attempts) rejectByChecker(turn, { job, chunk, attempt })
       return true
     case 'accept':
       acceptValue(turn, job, chunk, plan)
@@ -126,6 +122,7 @@ function applyPlan(turn: Turn, job: Job, chunk: Chunk, plan: Plan): boolean {
       job.live.resultChecksDue.set(chunk.index, turn.now)
       return false
     case 'fail':
+      if (plan.code === 'RESULT_CHECKER_FAILED') job.live.checkerFailures = (job.live.checkerFailures ?? 0) + 1
       giveUpChunk(turn, job, chunk, plan.code, plan.text)
       return false
   }

@@ -35,10 +35,12 @@ import { filesDueMs, owesFiles, readyForFilesSince } from './awaited-files.ts'
 import { scansPool } from '../../scheduling/pool-scans.ts'
 import { countSample } from './coverage.ts'
 import { mustBeChecked } from '../../result-feed.ts'
+import { hasSampledChecker } from '../policy.ts'
+import { requestCheck } from './checker-verdicts.ts'
 
 // An established worker's results are audited in batches. When a batch closes, a random draw selects results for other
 // workers to rerun. If these match, the whole batch is accepted. The draw may select none of a small batch, which is
-// then accepted if the worker has passed an audit in this job.
+// then accepted if the worker has passed an audit in this job. A sampled checker checks the drawn results instead.
 
 /** A result that waits for its batch to be closed, or to pass its audits. */
 type Member = AttemptContext<CommittedAttempt | RevealedAttempt>
@@ -68,6 +70,8 @@ export function leaveOpenBatch({ job, chunk, attempt }: AttemptContext): void {
 export function emptyOpenBatch(turn: Turn, job: Job, worker: string): void {
   const batch = job.live.openBatches.get(worker)
   if (batch === undefined || reputationLevelOf(turn.state, job, worker, turn.now) === 'established') return
+  // no further run is needed: the batch closes, and is checked whole
+  if (hasSampledChecker(job)) return
   for (const member of membersOf(job, batch.members)) {
     const { chunk } = member
     // it has newcomers' results too, and no further run will ask for this one: the batch closes, and is audited whole
@@ -341,12 +345,17 @@ function drawNext(job: Job, members: readonly Member[]): Member {
 
 function startAudit(turn: Turn, { job, chunk, attempt }: Member): void {
   if (chunk.audit !== undefined) return
+  job.record.checks.audits++
+  if (hasSampledChecker(job)) {
+    requestCheck(job, chunk, turn.now)
+    turn.saveChunk(job, chunk)
+    return
+  }
   const needsReference =
     attempt.commitment?.auditBy === 'trusted' &&
     canRunReference(turn.state, job, chunkNumericClass(chunk)) &&
     referenceBacklogMs(job) < MAX_REFERENCE_BACKLOG_MS
   chunk.audit = needsReference ? 'trusted' : 'any'
-  job.record.checks.audits++
   if (!needsReference) {
     chunk.quorum = 2 + revealedAttempts(chunk).filter(other => precedes(other, attempt)).length
     requeue(turn, job, chunk)

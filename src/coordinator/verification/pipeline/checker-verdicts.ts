@@ -3,9 +3,10 @@ import { isReferenceRun, resultsDiffer, type RevealedAttempt, revealedAttempts }
 import type { Chunk, Job } from '../../job-state.ts'
 import { isAuthoritative } from '../attempt-policy.ts'
 import type { CoordinatorState } from '../../state.ts'
-import { canRunReference } from '../local-checks.ts'
+import { canRunReference, canRunChecker } from '../local-checks.ts'
 import { chunkNumericClass, comparesContent, hasComparator, isVerifiable } from '../comparability.ts'
 import { groupResults, verdictOn } from './result-groups.ts'
+import { hasSampledChecker } from '../policy.ts'
 
 // A result checker is the built-in comparator or a script of the app: a checker validates one result, a comparator
 // compares two. Verdicts are cached on the chunk.
@@ -20,12 +21,12 @@ export function hasOwnChecker({ record }: Job): boolean {
 }
 
 export function canCheckResults(state: CoordinatorState, job: Job): boolean {
-  return hasOwnChecker(job) ? canRunReference(state, job) : hasComparator(state)
+  return hasOwnChecker(job) ? canRunChecker(state, job) : hasComparator(state)
 }
 
 /** The values that must be checked before the chunk can be decided, if any. */
 export function nextResultCheck(state: CoordinatorState, job: Job, chunk: Chunk): readonly string[] | undefined {
-  if (hasOwnChecker(job)) return nextScriptCheck(job, chunk)
+  if (hasOwnChecker(job)) return leftToBatch(job, chunk) === undefined ? nextScriptCheck(job, chunk) : undefined
   if (chunk.attempts.length < 2) return undefined
   if (comparesContent(job)) return groupResults(job, chunk, true).unchecked
   // where bytes must be equal, the comparator tells an honest difference from a forgery
@@ -33,6 +34,25 @@ export function nextResultCheck(state: CoordinatorState, job: Job, chunk: Chunk)
   const hasBaseline =
     revealedAttempts(chunk).some(isAuthoritative) || !canRunReference(state, job, chunkNumericClass(chunk))
   return hasBaseline ? groupResults(job, chunk, false).unchecked : undefined
+}
+
+/** Under a sampled checker, the chunk's only result, while the audits of its batch stand in for a check of it. */
+export function leftToBatch(job: Job, chunk: Chunk): RevealedAttempt | undefined {
+  if (!hasSampledChecker(job) || chunk.audit !== undefined || chunk.disputed) return undefined
+  const [only, ...others] = revealedAttempts(chunk)
+  if (only === undefined || others.length > 0 || verdictOn(chunk, [only.result.value]) !== undefined) return undefined
+  return job.live.batches.has(only.commitment?.batch?.id ?? '') ? only : undefined
+}
+
+/** True if the app's checker has accepted this value, so that it rests on nobody's reputation. */
+export function passedChecker(job: Job, chunk: Chunk, value = chunk.value ?? ''): boolean {
+  return checksEachResult(job) && verdictOn(chunk, [value]) === 'yes'
+}
+
+/** Has the chunk's result checked, although its batch would have covered it. */
+export function requestCheck(job: Job, chunk: Chunk, now: number): void {
+  chunk.audit ??= 'any'
+  job.live.resultChecksDue.set(chunk.index, now)
 }
 
 /** True for apps whose checker validates a single result. */

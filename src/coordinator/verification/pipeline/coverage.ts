@@ -3,10 +3,11 @@ import { maxUndetected } from '../../../verification/sample-bound.ts'
 import { attemptsIn } from '../../attempt.ts'
 import type { Batch, Chunk, Job, JobRecord } from '../../job-state.ts'
 import { isAuthoritative } from '../attempt-policy.ts'
-import { checksEachResult } from './checker-verdicts.ts'
+import { passedChecker } from './checker-verdicts.ts'
 import { blindChunks } from './unchecked.ts'
 import { setCoverage } from '../../job-counts.ts'
 import { auditRate, MIN_AUDIT_RATE } from '../../../verification/worker-reputation.ts'
+import { hasPlausibleResults } from '../../../model/checker-config.ts'
 
 /** Counts a stored result by how it was checked. Call it again when the result gains a supporter. */
 export function countCoverage(job: Job, chunk: Chunk, kind = coverageKindOf(job, chunk)): void {
@@ -17,7 +18,7 @@ function coverageKindOf(job: Job, chunk: Chunk): CoverageKind {
   const supporters = attemptsIn(chunk, 'VERIFIED', 'SETTLED')
   if (supporters.length > 1) return 'compared'
   if (supporters.some(isAuthoritative)) return 'trusted'
-  if (checksEachResult(job)) return 'compared'
+  if (passedChecker(job, chunk)) return 'compared'
   return supporters[0]?.commitment?.batch === undefined || chunk.disputed ? 'unverified' : 'proven'
 }
 
@@ -44,6 +45,8 @@ export function checkCoverageOf(record: JobRecord): Coverage | undefined {
   // each worker that was caught had a chance of its own to go unnoticed
   const bound = nondeterministic === undefined && blind === 0 ? maxUndetected(samples, ALPHA / (1 + strikes)) : Infinity
   const unverified = coverage.unverified + blind
-  const maxWrong = unverified + Math.min(coverage.proven, bound)
+  const maxWrong = hasPlausibleResults(record.spec)
+    ? coverage.compared + coverage.proven + coverage.unverified
+    : unverified + Math.min(coverage.proven, bound)
   return { ...coverage, compared: coverage.compared - blind, unverified, maxWrong }
 }

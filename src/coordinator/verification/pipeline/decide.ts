@@ -2,7 +2,7 @@ import { CHECKER_EXIT, resultCheckerOf } from '../../../model/block.ts'
 import type { ReasonCode } from '../../../model/reasons.ts'
 import { attemptIsLive } from '../../../model/states.ts'
 import { canRunReference, mayRunReference } from '../local-checks.ts'
-import { fixedReplicas, isAdaptive } from '../policy.ts'
+import { fixedReplicas, isAdaptive, hasSampledChecker } from '../policy.ts'
 import {
   decideByMajority,
   decideByQuorum,
@@ -10,7 +10,8 @@ import {
   mostCredible,
   riskOfBatch,
   riskOfOne,
-  riskOfVotes
+  riskOfVotes,
+  CERTAIN
 } from '../../../verification/credibility.ts'
 import {
   type Attempt,
@@ -28,7 +29,7 @@ import {
   isVerifiable,
   provedNondeterministic
 } from '../comparability.ts'
-import { attemptsWanted } from '../../scheduling/eligibility.ts'
+import { attemptsWanted, mayRun, participants } from '../../scheduling/eligibility.ts'
 import { passesFor, weighedVote } from '../trust.ts'
 import { type Chunk, isStored, type Job, type JobRecord } from '../../job-state.ts'
 import { type CoordinatorState, RECONNECT_GRACE_MS } from '../../state.ts'
@@ -40,10 +41,12 @@ import {
   hasResultChecker,
   nextResultCheck,
   resultCheckerIsBroken,
-  verdictAbout
+  verdictAbout,
+  leftToBatch,
+  passedChecker
 } from './checker-verdicts.ts'
 import { contradictsReference, isRepeatDue, referenceResult, repeatOf } from './repeat-runs.ts'
-import { referenceFailures } from '../collusion/unable-hosts.ts'
+import { referenceFailures, maxColluders } from '../collusion/unable-hosts.ts'
 import {
   hasIndependentQuorum,
   isSignificant,
@@ -59,6 +62,8 @@ import { attemptPolicy, isAuthoritative } from '../attempt-policy.ts'
 import { type Excuse, excuseFor, wasKilled } from './honest-differences.ts'
 import { tieBreak } from './tie-break.ts'
 import { mustBeChecked } from '../../result-feed.ts'
+import { isPlausibilityOnly } from '../../../model/checker-config.ts'
+import { counted } from '../../../model/labels.ts'
 
 /** The next step for a chunk. `decideChunk` finds it and changes nothing; `applyPlan` carries it out. */
 export type Plan =
@@ -84,7 +89,7 @@ export type Plan =
   /** its second run of the chunk is done; if that differs from the first, the app is non-deterministic */
   | { readonly kind: 'end-repeat'; readonly repeat: Attempt; readonly differs: boolean }
   /** the app's checker found these results wrong */
-  | { readonly kind: 'strike'; readonly attempts: readonly RevealedAttempt[] }
+  | { readonly kind: 'reject'; readonly attempts: readonly RevealedAttempt[] }
   /** the value counts for the chunk; of the results that were compared, some may be wrong */
   | {
       readonly kind: 'accept'
@@ -118,6 +123,8 @@ export function decideChunk(state: CoordinatorState, job: Job, chunk: Chunk, now
   if (chunk.state !== 'ACTIVE' || revealIsDue(state, job, chunk)) return { kind: 'wait', for: 'results' }
   const first = followResultChecker(state, job, chunk)
   if (first !== undefined) return first
+  const batched = leftToBatch(job, chunk)
+  if (batched !== undefined) return { kind: 'wait-for-batch', attempt: batched }
   const decision = compareResults(state, job, chunk, now)
   if (decision.kind === 'agreed') return acceptValue(state, job, chunk, decision.value, now)
   if (decision.kind === 'dispute') return chunk.disputed ? { kind: 'wait', for: 'run' } : { kind: 'dispute' }
@@ -125,6 +132,8 @@ export function decideChunk(state: CoordinatorState, job: Job, chunk: Chunk, now
   if (!chunk.disputed || !needsAnotherRun(chunk, decision.missing)) return { kind: 'ask-for-reveals' }
   if (attemptsWanted(chunk) > 0) return { kind: 'wait', for: 'run' }
   const shown = attemptsIn(chunk, 'REVEALED').length
+  if (checksEachResult(job) && hasTriedEnoughHosts(state, job, chunk, shown))
+    return checkerFailure(job, `gives no answer about ${counted(shown, 'result')} of this chunk`)
   return shown < MAX_DIFFERING_RESULTS
     ? { kind: 'run-again' }
     : { kind: 'fail', code: 'NO_AGREEMENT', text: `${shown} workers ran it, and no result has more votes than others` }
@@ -166,27 +175,31 @@ function followResultChecker(state: CoordinatorState, job: Job, chunk: Chunk): P
     return { kind: 'recall', attempts: shown.filter(attempt => attempt !== kept) }
   }
   if (!hasResultChecker(job)) return undefined
-  if (resultCheckerIsBroken(job, chunk)) {
-    const script = resultCheckerOf(job.record.spec.app.manifest) ?? 'result checker'
-    return {
-      kind: 'fail',
-      code: 'RESULT_CHECKER_FAILED',
-      text:
-        `the app's ${script} gives no answer, or a wrong one, even about the result of a reference run: ` +
-        `it exits with ${CHECKER_EXIT.yes} for yes and ${CHECKER_EXIT.no} for no`
-    }
-  }
+  if (resultCheckerIsBroken(job, chunk))
+    return checkerFailure(job, 'gives no answer, or a wrong one, even about the result of a reference run')
   const equal = equalValues(job, chunk).filter(([{ result }, value]) => result.sameAs !== value)
   if (equal.length > 0) return { kind: 'note-equal', results: equal }
   if (!checksEachResult(job)) return undefined
   const wrong = attemptsIn(chunk, 'REVEALED').filter(
     attempt => !isAuthoritative(attempt) && verdictAbout(job, chunk, attempt, '') === 'no'
   )
-  return wrong.length > 0 ? { kind: 'strike', attempts: wrong } : undefined
+  return wrong.length > 0 ? { kind: 'reject', attempts: wrong } : undefined
+}
+
+/** Colluders could make their results unreadable on purpose. One result is enough only if no other can come. */
+function hasTriedEnoughHosts(state: CoordinatorState, job: Job, chunk: Chunk, results: number): boolean {
+  if (results <= maxColluders(state, job, chunk)) return false
+  return results > 1 || !participants(state, job).some(worker => mayRun(job, chunk, worker, Infinity))
+}
+
+function checkerFailure({ record }: Job, what: string): Plan {
+  const script = resultCheckerOf(record.spec.app.manifest) ?? 'result checker'
+  const text = `the app's ${script} ${what}: it exits with ${CHECKER_EXIT.yes} for yes and ${CHECKER_EXIT.no} for no`
+  return { kind: 'fail', code: 'RESULT_CHECKER_FAILED', text }
 }
 
 function compareResults(state: CoordinatorState, job: Job, chunk: Chunk, now: number): Decision {
-  if (checksEachResult(job)) return decideByChecker(job, chunk)
+  if (checksEachResult(job)) return decideByChecker(state, job, chunk)
   // a reference run overrides even a trusted worker
   const reference = referenceResult(state, chunk)
   if (reference !== undefined) return { kind: 'agreed', value: countedValue(reference) }
@@ -194,11 +207,13 @@ function compareResults(state: CoordinatorState, job: Job, chunk: Chunk, now: nu
 }
 
 /** One result that the app's checker finds right is enough. */
-function decideByChecker(job: Job, chunk: Chunk): Decision {
+function decideByChecker(state: CoordinatorState, job: Job, chunk: Chunk): Decision {
   const voters = revealedAttempts(chunk)
   const right = voters.find(isAuthoritative) ?? voters.find(attempt => verdictAbout(job, chunk, attempt, '') === 'yes')
   if (right !== undefined) return { kind: 'agreed', value: countedValue(right) }
-  return voters.length > 0 ? { kind: 'dispute', values: voters.length } : { kind: 'wait', missing: 1 }
+  // without a reference run, another worker's result must show whether the checker or this result is at fault
+  const isOpen = voters.length > 0 && (!chunk.disputed || canRunReference(state, job))
+  return isOpen ? { kind: 'dispute', values: voters.length } : { kind: 'wait', missing: 1 }
 }
 
 /** A value counts once the workers that gave it are credible together. Results that differ are a dispute first. */
@@ -337,7 +352,7 @@ function acceptValue(state: CoordinatorState, job: Job, chunk: Chunk, value: str
     attempt,
     fault: faultOf(state, job, chunk, attempt, value, isAppsFault && !suspects.includes(attempt), now)
   }))
-  const risk = riskOf(state, job, without(revealedAttempts(chunk), wrong), value, now)
+  const risk = riskOf(state, job, chunk, without(revealedAttempts(chunk), wrong), value, now)
   return { kind: 'accept', value, risk, wrong, comparisons, disagreements }
 }
 
@@ -428,7 +443,7 @@ export function decideLateResults(state: CoordinatorState, job: Job, chunk: Chun
   const hasMoreSupport = risk !== undefined && late.length > wrong.length && votes.length > 1
   return {
     kind: 'accept-late',
-    risk: hasMoreSupport ? Math.min(risk, riskOf(state, job, votes, value, now)) : risk,
+    risk: hasMoreSupport ? Math.min(risk, riskOf(state, job, chunk, votes, value, now)) : risk,
     wrong
   }
 }
@@ -448,12 +463,15 @@ function mayTurnOutWrong(state: CoordinatorState, job: Job, chunk: Chunk, agains
 export function riskOf(
   state: CoordinatorState,
   job: Job,
+  chunk: Chunk,
   votes: readonly RevealedAttempt[],
   value: string,
   now: number
 ): number {
   const winners = votes.filter(attempt => countedValue(attempt) === value)
-  if (checksEachResult(job) || winners.some(isAuthoritative)) return 0
+  if (winners.some(isAuthoritative)) return 0
+  if (isPlausibilityOnly(job.record.spec.app.manifest)) return CERTAIN
+  if (checksEachResult(job) && (!hasSampledChecker(job) || passedChecker(job, chunk, value))) return 0
   if (votes.length > 1)
     return riskOfVotes(
       votes.map(attempt => weighedVote(state, job, attempt, now)),

@@ -41,6 +41,18 @@ export function noteDifference(turn: Turn, { job, attempt: { worker } }: Attempt
   return mostlyDiffers(tally)
 }
 
+/** Spares a machine whose results would all go unpaid. */
+export function noteImplausibleResult(turn: Turn, { job, attempt: { worker } }: AttemptContext): void {
+  const tally = tallyOf(job, worker)
+  tally.differed++
+  if (mostlyDiffers(tally)) excludeWorker(turn, job, worker, MOSTLY_IMPLAUSIBLE, turn.now + APP_EXCLUSION_MS)
+}
+
+const MOSTLY_IMPLAUSIBLE = reason(
+  'RESULTS_DIFFER',
+  "the app's checker finds most of its results implausible. That is no strike, and ends after a day"
+)
+
 /** Like `noteDifference`, for a result with a killed command. The accepted result shows that the chunk can run. */
 export function noteKilledCommand(turn: Turn, { job, attempt: { worker } }: AttemptContext): boolean {
   const tally = tallyOf(job, worker)

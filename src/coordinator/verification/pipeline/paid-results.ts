@@ -9,6 +9,7 @@ import type { Turn } from '../../turn.ts'
 import { weighSupport } from './unpaid-results.ts'
 import type { ReuseObstacle } from '../../../model/reuse.ts'
 import { setRisk, uncountResult } from '../../job-counts.ts'
+import { passedChecker } from './checker-verdicts.ts'
 
 // Payment cannot make a result final: workers can demand it at any time, and so get ahead of their audits. While a job
 // runs, a penalized worker's paid results are verified again. It keeps the pay, since receipts are monotonic. Paid
@@ -74,6 +75,7 @@ export function onPaidRead(turn: Turn, job: Job, read: readonly Chunk[]): void {
     const runs = chunk.reused?.by ?? supporters.map(({ worker, result }) => ({ worker, value: result.value }))
     const hasDistrusted = runs.some(({ worker }) => isDistrusted(job, worker))
     if (hasDistrusted && runs.some(({ worker, value }) => worker === turn.state.self && value === chunk.value)) continue
+    if (!hasDistrusted && passedChecker(job, chunk)) continue
     if (chunk.reused !== undefined) {
       restartReusedChunk(turn, job, chunk, hasDistrusted ? 'DISTRUSTED' : 'HOST_CAUGHT')
       continue

@@ -3,7 +3,7 @@ import type { Turn } from '../../turn.ts'
 import { earnLeases, LEASES_PER_RESULT } from '../../scheduling/lease-quota.ts'
 import { accuserIn, reputationOf } from '../trust.ts'
 import { attemptsIn } from '../../attempt.ts'
-import { checksEachResult } from './checker-verdicts.ts'
+import { checksEachResult, passedChecker } from './checker-verdicts.ts'
 import { earnLogQuota } from '../../task-logs.ts'
 import {
   hostName,
@@ -15,6 +15,7 @@ import {
 import { isAdaptive } from '../policy.ts'
 import { notifyAccepted } from '../../scheduling/attempts.ts'
 import { tallyOf } from '../tallies.ts'
+import { isPlausibilityOnly } from '../../../model/checker-config.ts'
 
 /** Updates the reputation of a worker whose result was accepted, and notifies it. */
 export function creditWorker(turn: Turn, found: AttemptContext): void {
@@ -25,9 +26,11 @@ export function creditWorker(turn: Turn, found: AttemptContext): void {
   const host = attempt.network === undefined ? undefined : turn.state.reputations.get(hostName(attempt.network))
   // owner's jobs only: a member could rehabilitate a penalized host instantly with trivial chunks
   const counts = isPass && job.record.user === turn.state.config.user
-  if (counts) turn.saveReputation(withOwnersPass(reputation, job.appClass, turn.now, host))
+  // a plausible result may have cost nothing, so it says nothing about other apps
+  if (counts && !isPlausibilityOnly(job.record.spec.app.manifest))
+    turn.saveReputation(withOwnersPass(reputation, job.appClass, turn.now, host))
   else turn.saveReputation(isPass ? withPass(reputation, job.appClass, turn.now) : withSuccess(reputation))
-  if (attemptsIn(chunk, 'VERIFIED').length > 1) tallyOf(job, attempt.worker).agreed++
+  if (attemptsIn(chunk, 'VERIFIED').length > 1 || passedChecker(job, chunk)) tallyOf(job, attempt.worker).agreed++
   if (counts && host !== undefined && isPenalizedFor(host, job.appClass, turn.now, accuserIn(turn.state, job)))
     turn.saveReputation(withPass(host, job.appClass, turn.now))
   earnLeases(job, attempt.worker, LEASES_PER_RESULT)

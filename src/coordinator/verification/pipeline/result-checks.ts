@@ -1,4 +1,5 @@
 import type { ResultToCheck } from '../../effects.ts'
+import type { JobError } from '../../../model/job.ts'
 import { reason } from '../../../model/reasons.ts'
 import { jobEnded } from '../../../model/states.ts'
 import { agreedFiles, holdersOf } from '../../attempt.ts'
@@ -13,6 +14,7 @@ import { hasOwnChecker, hasResultChecker, nextResultCheck } from './checker-verd
 import { comparesContent } from '../comparability.ts'
 import { recordAgreement, recordDifference, verdictFor } from './differences.ts'
 import { verdictKey } from './result-groups.ts'
+import { checkerConfigOf } from '../../../model/checker-config.ts'
 
 /** Retry delay if the result checker could not run. */
 const RETRY_MS = 5_000
@@ -80,6 +82,7 @@ export function onResultsChecked(turn: Turn, job: Job, checked: ResultsChecked):
     else if (comparison !== undefined) recordDifference(turn, job, chunk, values, comparison)
     turn.saveChunk(job, chunk)
     if (verdict === 'failed') turn.warn(`${checkerName(job)} gave no answer: ${text}`, about)
+    else delete job.live.checkerFailures
     // untrusted workers could otherwise cause unlimited checks
     const max = hasOwnChecker(job) ? MAX_VERDICTS.ofScript : MAX_VERDICTS.builtin
     if (Object.keys(chunk.verdicts).length > max && !fallBackToReferenceRun(turn, job, chunk)) {
@@ -89,6 +92,22 @@ export function onResultsChecked(turn: Turn, job: Job, checked: ResultsChecked):
     }
   }
   reviewChunk(turn, job, chunk)
+}
+
+const MAX_CHECKER_FAILURES = 3
+
+/** Ends a job whose checker reads nothing any more, since volunteers would compute all of it without pay. */
+export function brokenCheckerError({ record, live }: Job): JobError | undefined {
+  const { checkerFailures = 0 } = live
+  if (checkerFailures < MAX_CHECKER_FAILURES || checkerConfigOf(record.spec.app.manifest) === undefined)
+    return undefined
+  return {
+    code: 'NS_E_CHUNK_FAILED',
+    message: `RESULT_CHECKER_FAILED: the app's checker gave no answer about ${checkerFailures} chunks in a row`,
+    remedy:
+      `"nightshift job logs ${record.id}" shows what it printed. Correct it, or its limits in "checker_config", ` +
+      `then run only what is missing: nightshift job retry ${record.id} --app DIR`
+  }
 }
 
 function checkerName(job: Job): string {

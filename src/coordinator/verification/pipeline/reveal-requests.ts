@@ -14,7 +14,7 @@ import {
 } from '../../attempt.ts'
 import { recallSuperseded, findAttempt, releaseAttemptSlot, notifyAccepted } from '../../scheduling/attempts.ts'
 import { comparesBytes } from '../comparability.ts'
-import { isAdaptive } from '../policy.ts'
+import { isAdaptive, usesReputation } from '../policy.ts'
 import { reputationLevelOf } from '../trust.ts'
 import { type Chunk, type AttemptContext, idOf, isStored, type Job } from '../../job-state.ts'
 import type { Turn } from '../../turn.ts'
@@ -124,7 +124,7 @@ export function reviewHeldCommitments(turn: Turn, job: Job, chunk: Chunk): void 
 /** True for an established worker's result that no other run is meant to check. */
 function joinsBatch(turn: Turn, { job, chunk, attempt }: AttemptContext): boolean {
   const mayJoin =
-    isAdaptive(job) &&
+    usesReputation(job) &&
     attemptPolicy(attempt).audit === 'batch' &&
     !chunk.disputed &&
     attempt.state === 'COMMITTED' &&
@@ -132,7 +132,7 @@ function joinsBatch(turn: Turn, { job, chunk, attempt }: AttemptContext): boolea
     attempt.reveal.askedAt === undefined
   if (!mayJoin || reputationLevelOf(turn.state, job, attempt.worker, turn.now) !== 'established') return false
   if (chunk.quorum === 1) return attemptsIn(chunk, 'COMMITTED', 'REVEALED').length === 1
-  return checksNewcomersOnly(chunk, attempt)
+  return isAdaptive(job) && checksNewcomersOnly(chunk, attempt)
 }
 
 /**

@@ -5,7 +5,7 @@ import { attemptIsLive, jobFinal } from '../../../model/states.ts'
 import { countsOf } from '../../../util/counts.ts'
 import { UNVERIFIABLE } from '../admission.ts'
 import { canRunReference } from '../local-checks.ts'
-import { isAdaptive } from '../policy.ts'
+import { isAdaptive, usesReputation } from '../policy.ts'
 import { type Evidence, evidenceOf } from '../../../verification/evidence.ts'
 import {
   hostName,
@@ -43,11 +43,12 @@ import { outvotes } from '../collusion/votes.ts'
 import { isAuthoritative } from '../attempt-policy.ts'
 import { invalidatePoolFacts } from '../../scheduling/pool-scans.ts'
 import { differenceOf, machineNameOf } from './differences.ts'
-import { noteDifference, noteKilledCommand } from './exclusions.ts'
+import { noteDifference, noteKilledCommand, noteImplausibleResult } from './exclusions.ts'
 import { tellRestrictions } from '../restrictions.ts'
 import { type Excuse, EXCUSES, wasKilled } from './honest-differences.ts'
 import { tallyOf } from '../tallies.ts'
 import { recordClaim } from '../../billing/back-pay.ts'
+import { isPlausibilityOnly } from '../../../model/checker-config.ts'
 
 /** Rejects a result that differs from the accepted one, with evidence, and strikes its worker if at fault. */
 export function rejectWrongResult(
@@ -65,6 +66,22 @@ export function rejectWrongResult(
   const isKilled = wasKilled(found.job, found.attempt)
   endWrongAttempt(turn, found, accepted, fault, excuse !== undefined)
   if (excuse !== undefined) limitExcusedResults(turn, found, excuse, isKilled)
+}
+
+/** Rejects a result to which the app's checker said no. An honest machine can give an implausible one. */
+export function rejectByChecker(turn: Turn, found: AttemptContext<RevealedAttempt>): void {
+  const { job, chunk, attempt } = found
+  const text = `the app's checker finds its result ${short(attempt.result.value)}`
+  if (isPlausibilityOnly(job.record.spec.app.manifest)) {
+    exclude(chunk, attempt.worker)
+    endAttempt(turn, found, 'REJECTED', reason('RESULT_CHECKER_REJECTED', `${text} implausible, which is no strike`))
+    turn.warn(`${text} implausible`, { worker: attempt.worker, job: job.record.id, chunk: chunk.index })
+    demoteWorker(turn, found)
+    // a newcomer starts again too, or failing half of its checks would still prove it
+    savePenalty(turn, withoutPasses(reputationOf(turn.state, attempt.worker), job.appClass, turn.now))
+    noteImplausibleResult(turn, found)
+  } else rejectAndStrike(turn, found, 'WRONG_RESULT', `${text} wrong`)
+  chargeHost(turn, found, 'no')
 }
 
 /** Without strikes, a host could waste any number of runs with fast results and new keys. */
@@ -198,13 +215,13 @@ export function giveUpChunk(turn: Turn, job: Job, chunk: Chunk, code: ReasonCode
 /** The jobs of the same user and app, also those that have failed and may be retried. */
 function jobsLike({ jobs }: CoordinatorState, { appClass, record }: Job): readonly Job[] {
   return [...jobs.values()].filter(
-    job => job.appClass === appClass && job.record.user === record.user && isAdaptive(job) && !jobFinal(job.record)
+    job => job.appClass === appClass && job.record.user === record.user && usesReputation(job) && !jobFinal(job.record)
   )
 }
 
 /** True if the worker is proven, or was at lease time: an attacker can shed its passes in another job. */
 export function reliesOnReputation({ state, now }: Turn, job: Job, attempt: Attempt): boolean {
-  if (!isAdaptive(job) || isAuthoritative(attempt)) return false
+  if (!usesReputation(job) || isAuthoritative(attempt)) return false
   const { worker, network, ofNewcomer, commitment } = attempt
   return ofNewcomer !== true || commitment?.batch !== undefined || isProven(state, job, worker, now, network)
 }
@@ -308,7 +325,7 @@ export function strike(turn: Turn, incident: Incident): void {
     )
       continue
     distrustLeases(turn, job, worker)
-    if (!isAdaptive(job)) continue
+    if (!usesReputation(job)) continue
     if (isStruckFor(reputation, turn.now, job.record.user))
       penalizeHost(
         turn,

@@ -12,6 +12,7 @@ import { counted, shortPeer } from '../../../model/labels.ts'
 import { jobEnded } from '../../../model/states.ts'
 import { isBanned } from '../../../verification/worker-reputation.ts'
 import { claimsOf } from '../../billing/back-pay.ts'
+import { hasPlausibleResults } from '../../../model/checker-config.ts'
 
 /** True for a job with results of a non-deterministic app, declared or detected. No audit says anything about those. */
 export function hasUnverifiableResults({ nondeterministic, spec }: JobRecord): boolean {
@@ -19,8 +20,9 @@ export function hasUnverifiableResults({ nondeterministic, spec }: JobRecord): b
   return nondeterministic !== undefined || apps.some(({ app }) => app.manifest.determinism === 'none')
 }
 
-/** The long-run mean percentage of correct results. Undefined before the first result. */
+/** The long-run mean percentage of correct results. Undefined before the first result, and for plausible ones. */
 export function achievedConfidence(record: JobRecord): number | undefined {
+  if (hasPlausibleResults(record.spec)) return undefined
   return confidenceOf(hasUnverifiableResults(record) ? CERTAIN * record.verified : record.risk, record.verified)
 }
 

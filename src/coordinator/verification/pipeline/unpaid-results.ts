@@ -13,6 +13,8 @@ import { emptyOpenBatch, uncheckedResults } from './audits.ts'
 import { riskOf } from './decide.ts'
 import { isAuthoritative } from '../attempt-policy.ts'
 import { setRisk, uncountResult } from '../../job-counts.ts'
+import { hasSampledChecker } from '../policy.ts'
+import { passedChecker, requestCheck } from './checker-verdicts.ts'
 
 // Review of unpaid results after one of their workers is penalized. For paid ones, see paid-results.ts.
 
@@ -45,6 +47,7 @@ export function supportOf(chunk: Chunk, worker: string): RevealedAttempt | undef
 
 /** Reopens a chunk after a supporter was penalized, unless the remaining support suffices. */
 function reviewResult(turn: Turn, job: Job, chunk: Chunk, evidence: Evidence | undefined): void {
+  if (passedChecker(job, chunk)) return
   const supporters = attemptsIn(chunk, 'VERIFIED')
   const { credible, risk, isEnough } = weighSupport(turn.state, job, chunk, supporters, turn.now)
   if (isEnough) {
@@ -65,9 +68,12 @@ function reviewResult(turn: Turn, job: Job, chunk: Chunk, evidence: Evidence | u
     else revokeAttempt(turn, found, evidence)
   }
   if (credible.length === 0) return
-  // another worker has to agree with those that are left
-  chunk.disputed = true
-  chunk.quorum = 1 + credible.length
+  if (hasSampledChecker(job)) requestCheck(job, chunk, turn.now)
+  else {
+    // another worker has to agree with those that are left
+    chunk.disputed = true
+    chunk.quorum = 1 + credible.length
+  }
   requeue(turn, job, chunk)
 }
 
@@ -100,12 +106,12 @@ export function revokeResult(turn: Turn, job: Job, chunk: Chunk): void {
 export function weighSupport(
   state: CoordinatorState,
   job: Job,
-  { value = '' }: Chunk,
+  chunk: Chunk,
   supporters: readonly RevealedAttempt[],
   now: number
 ): { readonly credible: readonly RevealedAttempt[]; readonly risk: number; readonly isEnough: boolean } {
   const credible = supporters.filter(({ worker }) => !isStruck(state, job, worker, now))
-  const risk = credible.length === 0 ? CERTAIN : riskOf(state, job, credible, value, now)
+  const risk = credible.length === 0 ? CERTAIN : riskOf(state, job, chunk, credible, chunk.value ?? '', now)
   // unbatched supporters risk no audit, however many: they could confirm only forgeries that are sure to pass
   const stands =
     credible.some(isAuthoritative) ||

@@ -9,6 +9,7 @@ import { Facts, Section } from '../../parts/shell.tsx'
 import { QueryView, sentence } from '../../parts/states.tsx'
 import { byc, count, countOf, duration, hasEnded, moment, short, shortId } from '../../format.ts'
 import { historyText } from '../../../model/job-history.ts'
+import type { JobView } from '../../../model/job.ts'
 
 /** A job's definition, verification, and time and cost breakdown. */
 export function JobDetails({ job }: { job: ListedJob }) {
@@ -26,11 +27,7 @@ export function JobDetails({ job }: { job: ListedJob }) {
             : {
                 Partitioner: run.partitioner,
                 Assembler: run.assembler,
-                Confidence:
-                  `${run.verification.confidence} %` +
-                  (run.verification.achieved === undefined
-                    ? ''
-                    : `, ${short(run.verification.achieved)} % in the long run`),
+                Confidence: confidenceText(run.verification),
                 Ran: `${countOf(run.executions, 'time')}, ${countOf(run.disputes, 'dispute')}`
               }),
           ...(run?.removedAt === undefined ? {} : { 'Kept until': moment(run.removedAt) }),
@@ -141,4 +138,9 @@ function Explained({ job }: { job: ListedJob }) {
       )}
     </QueryView>
   )
+}
+
+function confidenceText({ confidence, achieved, plausibleOnly }: JobView['verification']): string {
+  if (plausibleOnly === true) return 'none: results are only plausible'
+  return `${confidence} %${achieved === undefined ? '' : `, ${short(achieved)} % in the long run`}`
 }

@@ -1,0 +1,90 @@
+import { chmod } from 'node:fs/promises'
+import { join } from 'node:path'
+import { afterAll, beforeAll, expect, it, vi } from 'vitest'
+import type { JobView } from '../../src/model/job.ts'
+import { StandInGpus } from '../support/gpus.ts'
+import { type LocalNetwork, localNetwork } from '../support/network.ts'
+import { ended } from '../support/nodes.ts'
+import { pushPython } from '../support/push.ts'
+import { CONTAINERS, importPython } from '../containers/support/python.ts'
+import { NO_ENGINE } from '../../src/runtime/containers/container-executor.ts'
+
+// The coordinator has no GPU, and does not trust the worker that has one. That treats it as its owner's, only
+// because other people's containers get a GPU through Docker or Podman alone.
+
+const APP = `import os, random
+assert os.path.exists('/dev/nvidiactl')
+open(os.environ['TASK_RESULTS_DIR'] + '/draw', 'w').write(str(random.SystemRandom().random()))
+`
+const CHECK = `import os, sys
+assert not os.path.exists('/dev/nvidiactl')
+sys.exit(0 if 0 <= float(open(os.environ['RESULT_DIR'] + '/draw').read()) < 1 else 10)
+`
+const WITHOUT_GPU = { sampled: true, plausibility_only: true, device_requirements: {} }
+
+let network: LocalNetwork
+beforeAll(async () => {
+  network = await localNetwork(0, '1000', { ...CONTAINERS, socket: NO_ENGINE })
+  await importPython(network)
+  await chmod(network.dir, 0o755)
+  const { root } = new StandInGpus(join(network.dir, 'gpus'))
+  vi.stubEnv('NIGHTSHIFT_GPU_ROOT', root)
+  vi.stubEnv('PATH', `${root}/bin:${process.env['PATH']}`)
+  await network.addWorker({ own: [network.coordinator.peerId] })
+  vi.unstubAllEnvs()
+})
+afterAll(async () => await network.close())
+
+async function push(config: object | undefined, checker = CHECK): Promise<string> {
+  return await pushPython(network.api, 'app', APP, {
+    platform: 'docker',
+    container: 'python:3.12-slim',
+    manifest: {
+      determinism: 'self-checked',
+      checker: 'check.py',
+      checker_config: config,
+      device_requirements: { gpu: 1 }
+    },
+    files: { 'check.py': checker }
+  })
+}
+
+async function request(app: string, chunks: number): Promise<object> {
+  const upload = async (text: string) => ({ path: text, ...(await network.api.upload(Buffer.from(text))) })
+  const files = await Promise.all(Array.from({ length: chunks }, async (_, i) => await upload(String(i))))
+  return { name: 'draws', app, files, config: { trust: 'open' } }
+}
+
+async function run(app: string, chunks: number): Promise<JobView> {
+  const { id } = (await network.api.submit(await request(app, chunks))) as JobView
+  return (await network.api.waitFor(id, ended, 120_000)) as JobView
+}
+
+it('refuses volunteers if the checker inherits the need for a GPU', async () => {
+  const plan = await network.api.call('POST', '/v1/computing/jobs/plan', await request(await push(undefined), 1))
+  expect(plan).toMatchObject({ placed: false, refused: [{ reasons: [{ code: 'NOT_TRUSTED' }] }] })
+})
+
+it('plans the checks of a checker that needs no GPU', async () => {
+  const plan = await network.api.call('POST', '/v1/computing/jobs/plan', await request(await push(WITHOUT_GPU), 4))
+  expect(plan).toMatchObject({ placed: true, executions: { typical: 1 }, checker: { checks: 1 } })
+})
+
+it('gives a GPU app to volunteers, and checks their results without one', async () => {
+  expect(await run(await push(WITHOUT_GPU), 4)).toMatchObject({
+    state: 'COMPLETED',
+    referenceRuns: 0,
+    verification: { plausibleOnly: true, coverage: { compared: 4 } }
+  })
+})
+
+it('strikes nobody if the checker exceeds its own time limit', async () => {
+  const job = await run(await push({ timeout: 1, device_requirements: {} }, 'import time; time.sleep(30)'), 1)
+  expect(job).toMatchObject({ state: 'FAILED', strikes: 0 })
+  expect(job.error?.message).toContain('RESULT_CHECKER_FAILED')
+})
+
+it.each([{ sample: true }, { timeout: 0 }, { device_requirements: { gpus: 1 } }, true])(
+  'refuses the settings %j',
+  async config => await expect(push(config as object)).rejects.toThrow('NS_E_MANIFEST_INVALID')
+)
