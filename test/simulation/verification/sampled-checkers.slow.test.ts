@@ -66,6 +66,15 @@ describe('a sampled checker', () => {
     expect(viewJob(net.coordinator, job, net.now).verification.coverage).toMatchObject({ compared: checks })
   })
 
+  it('checks every chunk that asks for it', () => {
+    const net = volunteers()
+    const job = submit(net, SAMPLED, 60, true)
+    net.run(1000, ({ chunks }) => chunks.length > 0)
+    for (const { input } of job.chunks) Object.assign(input, { mustCheck: true })
+    net.run(1_000_000)
+    expect(job.record).toMatchObject({ state: 'COMPLETED', executions: 60, coverage: { compared: 60 } })
+  })
+
   it.each([undefined, { timeout: 600 }])('is not used with the settings %j', config => {
     const net = volunteers()
     expect(run(net, config, 60, true).record).toMatchObject({ state: 'COMPLETED', checks: { batches: 0 } })
