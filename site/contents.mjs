@@ -18,6 +18,7 @@ export const SECTIONS = {
     },
     Jobs: {
       'docs/submitters.md': 'Submitting',
+      'docs/open-jobs.md': 'Open jobs',
       'docs/pipelines.md': 'Pipelines',
       'docs/examples.md': 'Examples',
       'docs/dashboard.md': 'Dashboard',

@@ -5,7 +5,7 @@ import { attemptKey } from '../model/task.ts'
 import { attemptsIn } from './attempt.ts'
 import { abortJob, recallOpenWork } from './job-end.ts'
 import { type AttemptContext, chunksAt, idOf, isJobRunning, isStored, type Job } from './job-state.ts'
-import { endAttempt } from './scheduling/attempts.ts'
+import { endAttempt, firstQuorum, requeue } from './scheduling/attempts.ts'
 import type { CoordinatorState } from './state.ts'
 import type { Turn } from './turn.ts'
 import { chunkRangesOf } from '../model/partial-result.ts'
@@ -54,8 +54,14 @@ export function advanceStop(turn: Turn, job: Job): void {
   if (record.found !== undefined && record.stopping === undefined) stopJob(turn, job, 'checks', 'found')
   const { stopping } = record
   if (stopping === undefined || (turn.now < stopping.until && isAwaited(turn.state, job, stopping.after))) return
-  if (stopping.finish === undefined) abortJob(turn, job)
-  else if (job.active.size + job.late.size > 0) recallOpenWork(turn, job, ABORTED)
+  if (stopping.finish === undefined) return abortJob(turn, job)
+  const undecided = chunksAt(job, job.active)
+  recallOpenWork(turn, job, ABORTED)
+  // they run again if the answer that was found is revoked
+  for (const chunk of undecided) {
+    Object.assign(chunk, { audit: undefined, value: undefined, disputed: false, quorum: firstQuorum(job) })
+    requeue(turn, job, chunk)
+  }
 }
 
 /** The job's record is written at every change. */

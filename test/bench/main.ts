@@ -30,6 +30,7 @@ if (first === undefined || first === 'python') await (await import('./python.ts'
 if (first === undefined || first === 'view') await (await import('./view.ts')).benchView(rest)
 if (first === undefined || first === 'transfer') await (await import('./transfer/main.ts')).benchTransfer(rest)
 if (first === 'volunteers') await (await import('./volunteers.ts')).benchVolunteers(rest)
+if (first === 'open') await (await import('./open-jobs.ts')).benchOpenJobs(rest)
 if (first === 'buckets') await (await import('./buckets.ts')).benchBuckets(rest)
 if (first === 'browser') await (await import('./browser.ts')).benchBrowser(rest)
 if (first === 'churn') await (await import('./churn.ts')).benchChurn(rest)

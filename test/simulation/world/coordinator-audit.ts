@@ -326,7 +326,8 @@ export class CoordinatorAudit {
       const stored = peek(RESULTS.key([jobId, index]))
       if (stored === undefined) {
         must(
-          record.spec.config.allowPartial && chunk !== undefined && CHUNKS.decode(chunk).state === 'FAILED',
+          record.leftOut?.ranges.some(([first, last]) => first <= index && index <= last) ??
+            (record.spec.config.allowPartial && chunk !== undefined && CHUNKS.decode(chunk).state === 'FAILED'),
           'a complete job has every result',
           () => `${jobId}/${index} has none`
         )

@@ -120,7 +120,7 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
     finishCoordinatorTurn(turn)
   }
   protected mayRefuse({ kind }: CoordinatorEvent): boolean {
-    return ['submit', 'abort', 'retry', 'update', 'pause', 'resume'].includes(kind)
+    return ['submit', 'abort', 'retry', 'update', 'pause', 'resume', 'finish'].includes(kind)
   }
   protected onStarted(): void {
     this.post({ kind: 'start' })

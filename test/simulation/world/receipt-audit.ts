@@ -6,6 +6,20 @@ import { ReceiptCheck } from '../../../src/verification/check-receipt.ts'
 import type { SimulatedCoordinator } from './coordinator.ts'
 import { simulatedSigner } from './signer.ts'
 import { must } from './violation.ts'
+import { FEED, RESULTS } from '../../../src/coordinator/tables.ts'
+
+/** A reader that replays the feed must end with exactly the stored results. */
+async function auditFeed(disk: SimulatedCoordinator['disk'], id: string): Promise<void> {
+  const read = new Set<number>()
+  for await (const { kind, chunk } of FEED.values(disk, id)) {
+    if (kind === 'accepted') must(!read.has(chunk), 'a result is revoked before another comes', () => `${id}/${chunk}`)
+    if (kind === 'accepted') read.add(chunk)
+    else read.delete(chunk)
+  }
+  for await (const [chunk] of RESULTS.from(disk, id, 0))
+    must(read.delete(chunk), 'the feed has every result', () => `${id}/${chunk}`)
+  must(read.size === 0, 'the feed has every revocation', () => `${id}/${[...read].join()}`)
+}
 
 /** Checks that every ended job has a valid receipt whose payments match the ledger. */
 export async function auditReceipts({ name, state, disk, archive, world }: SimulatedCoordinator): Promise<void> {
@@ -22,6 +36,7 @@ export async function auditReceipts({ name, state, disk, archive, world }: Simul
   for (const { record } of state.jobs.values()) {
     if (!jobEnded(record.state)) continue
     must(record.receipt !== undefined, 'every job that ended has a receipt', () => record.id)
+    await auditFeed(disk, record.id)
     let text = ''
     for await (const piece of jobReceipt({ record, store: disk, signer })) text += piece
     const check = new ReceiptCheck({ signer, recipe: readJobRecipe })

@@ -11,11 +11,22 @@ import type { SimulatedCoordinator, Submission } from './coordinator.ts'
 import { SMALL_BUDGET } from './scenario.ts'
 import type { World } from './world.ts'
 
-const WHILE_OPEN = ['update', 'update', 'update', 'pause', 'resume', 'resume', 'abort', 'retry'] as const
+const WHILE_OPEN = [
+  'update',
+  'update',
+  'update',
+  'pause',
+  'resume',
+  'resume',
+  'abort',
+  'retry',
+  'finish',
+  'app'
+] as const
 const ONCE_ENDED = ['retry', 'retry', 'retry', 'reuse', 'update'] as const
 const MAX_JOBS = 4
 
-/** A user who updates, pauses, resumes, aborts, retries and reuses jobs at random, also where that must be refused. */
+/** A user who steers and reuses jobs at random, also where that must be refused. */
 export function scheduleSteering(world: World, dice: Prng, forMs: number): void {
   for (const coordinator of world.coordinators.filter(({ behaviour }) => behaviour.honest))
     for (let left = dice.whole(3, 25); left > 0; left--)
@@ -38,7 +49,8 @@ function steer(coordinator: SimulatedCoordinator, dice: Prng): void {
   if (kind === 'reuse') reuse(coordinator, job, dice)
   else if (kind === 'update' || kind === 'retry')
     send(coordinator, { kind, jobId, update: updateOf(coordinator, job, dice) })
-  else if (kind === 'abort')
+  else if (kind === 'app') updateApp(coordinator, job, dice)
+  else if (kind === 'abort' || kind === 'finish')
     send(coordinator, { kind, jobId, after: dice.chance(0.25) ? undefined : dice.pick(ABORT_AFTER) })
   else send(coordinator, { kind, jobId })
 }
@@ -71,6 +83,15 @@ function updateOf({ world, submissions }: SimulatedCoordinator, { record, task }
   const ref = taskRef({ ...record, spec }, record.chunkCount)
   world.timeouts.set(ref.sha256, spec.config.taskTimeout * 1000)
   return { settings, task: ref }
+}
+
+/** The new version computes the same, but has a task spec of its own, which workers attest to. */
+function updateApp(coordinator: SimulatedCoordinator, { record }: Job, dice: Prng): void {
+  const app = { ...record.spec.app, hash: dice.hex(32) }
+  const task = taskRef({ ...record, spec: { ...record.spec, app } }, record.chunkCount)
+  coordinator.world.timeouts.set(task.sha256, record.spec.config.taskTimeout * 1000)
+  const replacement = { app, params: record.spec.params.app, task }
+  send(coordinator, { kind: 'update', jobId: record.id, update: { settings: {} }, replacement })
 }
 
 function reuse(coordinator: SimulatedCoordinator, { record: earlier }: Job, dice: Prng): void {
