@@ -134,8 +134,12 @@ describe.runIf(canRun('minio'))("a job's destination", () => {
   it.each<readonly [string, string, Interceptor]>([
     ['absent', 'NS_E_INPUT_UNREADABLE', () => undefined],
     ['trouble', 'NS_E_INPUT_UNREADABLE', () => [403, 'SignatureDoesNotMatch']],
-    ['trouble', 'NS_E_OUTPUT_UNWRITABLE', ({ url }) => (url.includes('denied') ? [403, 'AccessDenied'] : undefined)],
-    ['trouble', 'NS_E_OUTPUT_UNWRITABLE', ({ method }) => (method === 'PUT' ? [403, 'AccessDenied'] : undefined)]
+    [
+      'trouble',
+      'NS_E_OUTPUT_UNWRITABLE',
+      ({ url }) => (url.includes('denied') ? [403, 'InvalidAccessKeyId'] : undefined)
+    ],
+    ['trouble', 'NS_E_OUTPUT_UNWRITABLE', ({ method }) => (method === 'PUT' ? [403, 'ExpiredToken'] : undefined)]
   ])('finds trouble with the input %s before any work: %s', async (input, code, intercept) => {
     await put('trouble', { a: randomBytes(3) })
     rig.proxy.intercept = intercept
@@ -143,6 +147,25 @@ describe.runIf(canRun('minio'))("a job's destination", () => {
     expect(planned).toMatchObject({ placed: false, refusal: { code } })
     expect(planned.chunks.exact).toBe(code === 'NS_E_OUTPUT_UNWRITABLE')
     for (const flag of PATHS) expect(await run(input, 'denied', flag)).toMatchObject({ error: { code }, executions: 0 })
+  })
+
+  it('writes under a policy that allows only one suffix, and warns of one that allows none of its results', async () => {
+    const content = randomBytes(3)
+    await put('suffixed', { content })
+    const runAllowing = async (suffix: string): Promise<JobView> => {
+      await rig.storeLimitedSecret(suffix, [
+        { Effect: 'Allow', Action: ['s3:ListBucket', 's3:GetObject'], Resource: ['arn:aws:s3:::data*'] },
+        { Effect: 'Allow', Action: ['s3:PutObject'], Resource: [`arn:aws:s3:::data/*.${suffix}`] }
+      ])
+      const places = ['--input', 's3://data/suffixed/', '--out', `s3://data/only-${suffix}/`, '--secret', suffix]
+      return await rig.ended(
+        (await rig.cli('job', 'run', '--app', rig.path('inverter'), ...places, '--id-only')).trim()
+      )
+    }
+    const warnings = [expect.stringContaining('denied')]
+    expect(await runAllowing('bin')).toMatchObject({ state: 'COMPLETED' })
+    expect(await rig.objects('only-bin')).toEqual({ 'out.bin': inverted(content) })
+    expect(await runAllowing('csv')).toMatchObject({ error: { code: 'NS_E_OUTPUT_UNWRITABLE' }, warnings })
   })
 
   it('finds a missing bucket before a job on local files runs', async () => {

@@ -150,6 +150,18 @@ export class BucketRig {
     await api.call('POST', '/v1/auth/secrets', { secret, secretKey: KEYS.secretKey })
   }
 
+  /** Stores temporary keys, which MinIO limits by these statements of a policy. */
+  async storeLimitedSecret(id: string, statements: readonly object[]): Promise<void> {
+    const policy = JSON.stringify({ Version: '2012-10-17', Statement: statements })
+    const form = new URLSearchParams({ Action: 'AssumeRole', Version: '2011-06-15', Policy: policy })
+    const signing = ['--aws-sigv4', 'aws:amz:us-east-1:sts', '--user', `${KEYS.accessKey}:${KEYS.secretKey}`]
+    const xml = await this.island.run(['curl', '-fsS', '--noproxy', '*', ...signing, '-d', `${form}`, ENDPOINTS.server])
+    const field = (name: string): string => new RegExp(`<${name}>([^<]*)`).exec(xml)?.[1] ?? ''
+    const params = { endpoint: ENDPOINTS.server, sessionToken: field('SessionToken') }
+    const secret = { id, secretType: 'aws', accessKey: field('AccessKeyId'), params }
+    await this.api.call('POST', '/v1/auth/secrets', { secret, secretKey: field('SecretAccessKey') })
+  }
+
   /** Starts a worker: the coordinator's own if it is named "own" or "own2". Resolves once it has made an offer. */
   async startWorker(name: string, args: readonly string[] = [], main?: string): Promise<StartedNode> {
     const { peerId, addresses } = this.coordinator

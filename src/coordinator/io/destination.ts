@@ -122,7 +122,7 @@ export class Destination {
    */
   async check(): Promise<readonly string[]> {
     const [signal, what] = [this.#signal, `${this.#name} could not be written`]
-    await this.#attempt(async () => await this.#objects.checkWrite(signal), {
+    const isAllowed = await this.#attempt(async () => await this.#objects.checkWrite(signal), {
       code: 'NS_E_OUTPUT_UNWRITABLE',
       what,
       signal
@@ -131,6 +131,11 @@ export class Destination {
     await this.#list(MAX_LISTED.start)
     const others = [...this.#others]
     const warnings: string[] = []
+    if (!isAllowed)
+      warnings.push(
+        `${this.#name} denied a test write; unless its policy allows the names of the results, ` +
+          'the job will fail when it writes them'
+      )
     if (inputs.length > 0 && this.#record.spec.config.overwriteInput !== true)
       warnings.push(
         `${this.#name} holds the job's input (${someOf(inputs)}); ` +

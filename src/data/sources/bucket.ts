@@ -172,7 +172,15 @@ export function bucketStore(
     signer: bucket.signer,
     checkWrite: async signal => {
       const key = keyOf(`.nightshift-probe-${randomBytes(8).toString('hex')}`)
-      if (await bucket.tryWrite(key, signal).catch(unwritable)) await bucket.remove(key, signal).catch(() => undefined)
+      try {
+        if (await bucket.tryWrite(key, signal).catch(unwritable))
+          await bucket.remove(key, signal).catch(() => undefined)
+        return true
+      } catch (error) {
+        // the rights of an account key or a SAS do not depend on a name's ending
+        if (error instanceof AccessDenied && location.kind !== 'azure') return false
+        throw error
+      }
     },
     find: async (key, signal) => await bucket.find(key, signal).catch(unwritable),
     copy: async (object, key, signal) => await bucket.copy(object, key, signal).catch(unwritable),

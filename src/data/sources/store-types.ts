@@ -75,8 +75,11 @@ export interface BucketObjects {
   readonly remove: (key: string, signal: AbortSignal) => Promise<void>
   /** Deletes all objects of a directory below the location. */
   readonly removeDirectory: (path: string, signal: AbortSignal) => Promise<void>
-  /** Fails if nothing can be written below the location. Stores nothing. */
-  readonly checkWrite: (signal: AbortSignal) => Promise<void>
+  /**
+   * Fails if nothing can be written below the location. Stores nothing.
+   * @returns false if the write was denied by a policy, which may still allow other names
+   */
+  readonly checkWrite: (signal: AbortSignal) => Promise<boolean>
   readonly signer?: RequestSigner
   /** Tests what the server enforces of a signed write. Leaves objects in this directory below the location. */
   readonly probeWriters: (path: string, signal: AbortSignal) => Promise<SignedWriters>
