@@ -3,6 +3,7 @@
 import os
 import re
 import signal
+import tempfile
 from concurrent.futures import CancelledError
 from pathlib import Path
 
@@ -25,6 +26,20 @@ def test_a_time_limit_ends_one_call_even_if_it_holds_the_gil(capsys: pytest.Capt
     assert isinstance(error, NightshiftError)
     assert (first.result(), error.code, last.result()) == (1, "TIMEOUT", 2)
     assert "in backtrack" in capsys.readouterr().err
+
+
+def test_a_call_that_times_out_leaves_no_temporary_files(tmp_path: Path) -> None:
+    def hang() -> None:
+        with tempfile.TemporaryDirectory() as directory, tempfile.NamedTemporaryFile() as file:
+            Path(directory, "data").write_text("1")
+            (tmp_path / "made").write_text(f"{directory} {file.name} {tempfile.mkdtemp(dir=tmp_path)}")
+            re.match("(a+)+b", "a" * 200)
+
+    with Executor(1, call_timeout=3) as pool:
+        earlier, hung = pool.submit(tempfile.mkdtemp), pool.submit(hang)
+    assert getattr(hung.exception(), "code", None) == "TIMEOUT"
+    assert [os.path.exists(path) for path in (tmp_path / "made").read_text().split()] == [False, False, True]
+    os.rmdir(earlier.result())
 
 
 def test_kill_stops_one_call(tmp_path: Path) -> None:
