@@ -60,6 +60,25 @@ const POLL_MS = 2000
 /** Records up to this size may use half the reserve, so that requests to free space still succeed. */
 const SHORT_RECORD_BYTES = 4096
 
+let admitted = 0
+
+/** All bytes that this process has been admitted to write. It tells its own use of a disk from other programs'. */
+export function admittedBytes(): number {
+  return admitted
+}
+
+/** Repeats a write that finds the disk full, as long as `waitForSpace` returns true. */
+export async function whenSpace<T>(write: () => Promise<T>, waitForSpace?: () => Promise<boolean>): Promise<T> {
+  for (;;) {
+    try {
+      return await write()
+    } catch (error) {
+      const { code } = error as { code?: string }
+      if ((code !== 'NS_E_DISK' && code !== 'ENOSPC') || (await waitForSpace?.()) !== true) throw error
+    }
+  }
+}
+
 /** Keeps unbounded content and large records from filling the disk. */
 export class DiskReserve {
   readonly #dir: string
@@ -83,11 +102,13 @@ export class DiskReserve {
    */
   async admit(bytes: number, share = 1): Promise<void> {
     this.#unchecked += bytes
-    if (this.#unchecked < DISK_CHECK_INTERVAL_BYTES) return
-    const left = (await usableBytes(this.#dir)) - bytes
-    // Reset only once the whole reserve is known to be free, or other writers would skip the check on a full disk.
-    if (left >= this.#bytes) this.#unchecked = 0
-    if (left < share * this.#bytes) throw noSpace(this.#dir)
+    if (this.#unchecked >= DISK_CHECK_INTERVAL_BYTES) {
+      const left = (await usableBytes(this.#dir)) - bytes
+      // Reset only once the whole reserve is known to be free, or other writers would skip the check on a full disk.
+      if (left >= this.#bytes) this.#unchecked = 0
+      if (left < share * this.#bytes) throw noSpace(this.#dir)
+    }
+    admitted += bytes
   }
 
   /** Bytes available above the reserve. */

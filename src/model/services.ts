@@ -28,6 +28,8 @@ export interface PutOptions {
   readonly maxBytes?: number
   /** Awaited before the blob is committed, so that the caller can lock it against deletion. */
   readonly lock?: (sha256: string) => Promise<void>
+  /** Called when the disk is full. The write goes on if it returns true; by default it fails with NS_E_DISK. */
+  readonly waitForSpace?: (() => Promise<boolean>) | undefined
   readonly signal?: AbortSignal
 }
 

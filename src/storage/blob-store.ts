@@ -10,7 +10,7 @@ import {
   SMALL_BLOB_BYTES
 } from '../model/services.ts'
 import { ByteQueue } from '../util/byte-queue.ts'
-import { DiskReserve, noSpace } from '../fs/disk-reserve.ts'
+import { DiskReserve, noSpace, whenSpace } from '../fs/disk-reserve.ts'
 import { fsyncDirectory, moveByHardLink } from '../fs/replace-file.ts'
 import { removeFile } from '../fs/remove-tree.ts'
 import { ignoreMissing } from '../util/fallible.ts'
@@ -142,11 +142,15 @@ class DirectoryBlobStore implements DirectoryStore {
     await this.#small.close()
   }
 
+  async #admit(bytes: number, { waitForSpace }: PutOptions): Promise<void> {
+    await whenSpace(async () => await this.#reserve.admit(bytes), waitForSpace)
+  }
+
   async #putBytes(bytes: Uint8Array, options: PutOptions): Promise<BlobRef> {
     checkBlobSize(bytes.length, options)
     const sha256 = createHash('sha256').update(bytes).digest('hex')
     checkHash(sha256, options)
-    await this.#reserve.admit(bytes.length + RECORD_BYTES)
+    await this.#admit(bytes.length + RECORD_BYTES, options)
     await options.lock?.(sha256)
     if (bytes.length <= SMALL_BLOB_BYTES) {
       await this.#small.put(sha256, bytes)
@@ -170,12 +174,13 @@ class DirectoryBlobStore implements DirectoryStore {
           await add(bytes)
           if (file === undefined) head.append(bytes)
           else {
-            await this.#reserve.admit(bytes.length)
+            await this.#admit(bytes.length, options)
             await file.write(bytes)
           }
           if (file === undefined && size > SMALL_BLOB_BYTES) {
-            await this.#reserve.admit(size + RECORD_BYTES)
+            await this.#admit(size + RECORD_BYTES, options)
             file = await this.#large.create()
+            file.waitForSpace = options.waitForSpace
             await file.write(head.takeAll())
           }
         }
@@ -290,6 +295,8 @@ class LargeBlobs {
 
 /** A large blob while it is being written. */
 class IncomingBlob {
+  /** another program can fill the disk between two checks of the reserve */
+  waitForSpace: PutOptions['waitForSpace']
   readonly #file: FileHandle
   readonly #path: string
   readonly #finalPath: (key: string) => string
@@ -328,10 +335,11 @@ class IncomingBlob {
     const size = parts.reduce((sum, { length }) => sum + length, 0)
     if (size === 0) return
     try {
-      let { bytesWritten } = await this.#file.writev(parts)
+      let { bytesWritten } = await whenSpace(async () => await this.#file.writev(parts), this.waitForSpace)
       if (bytesWritten < size) {
         const rest = Buffer.concat(parts)
-        while (bytesWritten < size) bytesWritten += (await this.#file.write(rest, bytesWritten)).bytesWritten
+        const writeRest = async () => await this.#file.write(rest, bytesWritten)
+        while (bytesWritten < size) bytesWritten += (await whenSpace(writeRest, this.waitForSpace)).bytesWritten
       }
     } catch (error) {
       throw writeError(error, dirname(this.#path))

@@ -29,6 +29,7 @@ import { logIgnoredFiles } from './compare-results.ts'
 import { rest } from '../../util/time-slicing.ts'
 import { checkClaim } from './check-claim.ts'
 import { readConsumed } from './consumed-events.ts'
+import { lackedSpace } from './job-waits.ts'
 
 /** Concurrent steps per user and kind. Each holds data in memory while it waits for a slow server or a sandbox. */
 const STEP_CONCURRENCY = { 'fetch-input': 16, deliver: 16, partition: 8, ingest: 8, assemble: 8 } as const
@@ -37,10 +38,6 @@ type Step = (job: Job, signal: AbortSignal) => Promise<void>
 
 function fetchKey({ jobId, chunk, value }: Extract<CoordinatorEffect, { readonly value: string }>): string {
   return `${jobId}/${chunk}/${value}`
-}
-
-function lackedSpace(step: PromiseSettledResult<unknown>): boolean {
-  return step.status === 'rejected' && asNightshiftError(step.reason).code === 'NS_E_DISK'
 }
 
 /** Executes the output of turns: sends messages and runs job steps. */
@@ -287,7 +284,7 @@ export class EffectRunner {
         signal.throwIfAborted()
         const run = async (): Promise<void> => await step(job, signal)
         if (kind === 'deliver') await run()
-        // What the other steps have stored stays with their job, and may itself be what fills the disk.
+        // the other steps cannot start again, so their writes wait
         else await this.#io.waits.withDiskSpace(jobId, signal, run, kind === 'assemble' ? lackedSpace : undefined)
       } finally {
         release()

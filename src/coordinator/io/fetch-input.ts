@@ -124,6 +124,7 @@ async function download<File extends Pick<RemoteFile, 'path' | 'size'>>(
   const content = io.locks.openStep(id, io.blobs)
   const step = io.steps.start(id, totalSize(files.map(({ size = 0 }) => ({ size }))))
   try {
+    content.waitForSpace = await io.waits.spaceWaiter(id, signal)
     const fetched = await inParallel(files, TRANSFER_CONCURRENCY, signal, async (file, stop) => {
       const data = step.count(read(file, stop))
       // normalized as engines do

@@ -21,6 +21,7 @@ export async function ingestJob(io: CoordinatorIo, job: Job, signal: AbortSignal
   const { id: jobId, spec } = job.record
   const content = io.locks.openStep(jobId, io.blobs)
   try {
+    content.waitForSpace = await io.waits.spaceWaiter(jobId, signal)
     if (isListed(job.record)) return await downloadListed(io, job, content, signal)
     for (const { index, input } of job.chunks) {
       const { origin } = input

@@ -1,7 +1,7 @@
 // Waits out faults on the coordinator's side that pass by themselves: a full disk, or a server that is away.
 import { delay, type IdleTimer, idleTimer } from '#timers'
 import { watchOutages } from '../../data/sources/outages.ts'
-import type { DiskReserve } from '../../fs/disk-reserve.ts'
+import { admittedBytes, type DiskReserve } from '../../fs/disk-reserve.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
 import type { Clock } from '../../model/services.ts'
 import { jobEnded } from '../../model/states.ts'
@@ -10,6 +10,7 @@ import type { CoordinatorEvent } from '../events.ts'
 import { COORDINATOR_DISK_FULL } from '../scheduling/filters.ts'
 import type { CoordinatorState } from '../state.ts'
 import type { OpenedLocation } from './storage-io.ts'
+import { asNightshiftError } from '../../model/errors.ts'
 
 const MAX_WAIT_MS = 24 * 3_600_000
 const POLL_MS = { min: 2000, max: 60_000 }
@@ -30,6 +31,10 @@ interface Wait {
   readonly since: number
   readonly why: Reason
   readonly abandoned: IdleTimer
+}
+
+export function lackedSpace(step: PromiseSettledResult<unknown>): boolean {
+  return step.status === 'rejected' && asNightshiftError(step.reason).code === 'NS_E_DISK'
 }
 
 /** Tells the core why a job waits, so that it leases nothing and blames nobody meanwhile. */
@@ -78,7 +83,6 @@ export class JobWaits {
     step: () => Promise<T>,
     lackedSpace?: (outcome: PromiseSettledResult<T>) => boolean
   ): Promise<T> {
-    const spareBytes = async (): Promise<number> => await this.#services.reserve.spareBytes().catch(() => Infinity)
     const pause = async (): Promise<boolean> => await this.#pause(jobId, DISK, COORDINATOR_DISK_FULL, signal)
     try {
       for (;;) {
@@ -86,7 +90,7 @@ export class JobWaits {
         while (mayWait && this.#services.state.isFull === true) mayWait = await pause()
         if (lackedSpace === undefined) this.#end(jobId, DISK)
         const [outcome] = await Promise.allSettled([step()])
-        const isPassing = lackedSpace?.(outcome) === true && (await spareBytes()) < LOW_SPACE_BYTES
+        const isPassing = lackedSpace?.(outcome) === true && (await this.#spareBytes()) < LOW_SPACE_BYTES
         if (isPassing && (await pause())) continue
         if (outcome.status === 'rejected') throw outcome.reason
         return outcome.value
@@ -94,6 +98,28 @@ export class JobWaits {
     } finally {
       this.#end(jobId, DISK)
     }
+  }
+
+  /**
+   * For the writes of a step whose output stays with its job, so that it cannot start again. They wait if other
+   * programs have taken space since this call. Otherwise the job is too large, and waiting would keep the disk full.
+   */
+  async spaceWaiter(jobId: string, signal: AbortSignal): Promise<() => Promise<boolean>> {
+    const spareButForUs = async (): Promise<number> => (await this.#spareBytes()) + admittedBytes()
+    const atStart = await spareButForUs()
+    return async () => {
+      let mayWait = atStart - (await spareButForUs()) > LOW_SPACE_BYTES
+      while (mayWait) {
+        mayWait = await this.#pause(jobId, DISK, COORDINATOR_DISK_FULL, signal)
+        if ((await this.#spareBytes()) > LOW_SPACE_BYTES) break
+      }
+      this.#end(jobId, DISK)
+      return mayWait
+    }
+  }
+
+  async #spareBytes(): Promise<number> {
+    return await this.#services.reserve.spareBytes().catch(() => Infinity)
   }
 
   /** Sleeps until the next try. False if the job has ended, or has waited too long. */

@@ -29,6 +29,8 @@ import { ignoresPosition } from '../../model/chunk-position.ts'
 import { EqualChunks } from './equal-chunks.ts'
 import { acquireUserPermit } from './user-permits.ts'
 import { postReusedResults } from './reuse.ts'
+import { whenSpace } from '../../fs/disk-reserve.ts'
+import { lackedSpace } from './job-waits.ts'
 
 /** Chunks in one event. */
 const EVENT_CHUNKS = 256
@@ -43,6 +45,7 @@ export async function partitionJob(io: CoordinatorIo, job: Job, run: number, sig
   const { record } = job
   const content = io.locks.openStep(record.id, io.blobs)
   try {
+    content.waitForSpace = await io.waits.spaceWaiter(record.id, signal)
     // any other job has done this while it fetched its input
     if ((record.spec.dataSource ?? record.spec.inputFrom) === undefined)
       await (await Destination.open(io, record, signal))?.checkAtStart()
@@ -307,8 +310,8 @@ async function* wholeFiles(
   for (const { path, sha256, size } of files) {
     if (!(await content.has(sha256)))
       throw new NightshiftError('NS_E_BLOB_MISSING', `the input file ${path} is no longer stored`)
-    await io.reserve.admit(CHUNK_RECORD_BYTES)
-    await io.blobs.copy(sha256)
+    await whenSpace(async () => await io.reserve.admit(CHUNK_RECORD_BYTES), content.waitForSpace)
+    await whenSpace(async () => await io.blobs.copy(sha256), content.waitForSpace)
     yield { sha256, size }
   }
 }
@@ -417,9 +420,15 @@ async function partitionInSandbox(
 ): Promise<readonly BlobRef[]> {
   const { id, user, spec } = job.record
   const made: FileRef[] = []
-  const cuts = await cutInSandbox(io, { engine, jobId: id, user, spec, signal, warn, keepsLog: true }, async file => {
-    made.push({ path: file.path, ...(await content.put(file.data, { signal })) })
-  })
+  let isStoring = false
+  const cut = async (): Promise<unknown> =>
+    await cutInSandbox(io, { engine, jobId: id, user, spec, signal, warn, keepsLog: true }, async file => {
+      // the partitioner's own files must not count as another program's
+      if (!isStoring) content.waitForSpace = await io.waits.spaceWaiter(id, signal)
+      isStoring = true
+      made.push({ path: file.path, ...(await content.put(file.data, { signal })) })
+    })
+  const cuts = await io.waits.withDiskSpace(id, signal, cut, outcome => !isStoring && lackedSpace(outcome))
   await io.store.batch([cuts === undefined ? CUTS.delete(id) : CUTS.put(id, cuts)])
   return chunkFiles(made).map(({ sha256, size }) => ({ sha256, size }))
 }

@@ -1,7 +1,7 @@
 import { execFileSync, spawnSync } from 'node:child_process'
-import { rmSync } from 'node:fs'
+import { readFileSync, rmSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { expect, it, onTestFinished, vi } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { startBackgroundNode } from '../../../src/cluster/node-process.ts'
 import { freeBytes } from '../../../src/fs/disk-reserve.ts'
 import { folder } from '../../support/folder.ts'
@@ -9,6 +9,10 @@ import { Api, ended, launch, type StartedNode, startNode } from '../../support/n
 import { submitNoops } from '../../support/wasm.ts'
 import { LINE_BY_LINE } from '../../upgrade/copy-app.ts'
 import { cliOf, ROOT } from '../../upgrade/releases.ts'
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { MIB } from '../../../src/model/units.ts'
 
 async function smallDisk(sizeMiB: number): Promise<string> {
   const dir = await folder({})
@@ -108,5 +112,83 @@ it.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
     expect(await api.waitFor(id, ended, 120_000)).toMatchObject({ state: 'COMPLETED' })
     const { tasks } = await api.call('GET', `/v1/computing/jobs/${id}/tasks`)
     expect((tasks as { reason?: object }[]).flatMap(task => task.reason ?? [])).toEqual([])
+  }
+)
+
+describe.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
+  "a disk that fills while a job's input is stored",
+  () => {
+    async function start() {
+      const dir = await smallDisk(600)
+      const app = { name: 'count', version: '1.0', entrypoint: 'main.sh', platform: 'host', determinism: 'bitwise' }
+      const cwd = await folder({
+        'count/manifest.json': app,
+        'count/app/main.sh': 'wc -c <"$TASK_DIR/data.bin" >"$TASK_RESULTS_DIR/out"'
+      })
+      const coordinator = await startNode('coordinator', `${dir}/coordinator`, ['--allow-inner-sources'])
+      onTestFinished(async () => await coordinator.stop('SIGKILL'))
+      const api = await Api.of(coordinator.dataDir)
+      const cli = async (line: string) => await cliOf(ROOT, cwd)(`${line} --data ${coordinator.dataDir}`)
+      return {
+        api,
+        cwd,
+        coordinator,
+        submit: async (options: string): Promise<string> =>
+          (await cli(`job run --app ./count --assembler concat --trust local --detach ${options}`)).id,
+        fill: async () => execFileSync('fallocate', ['-l', String((await freeBytes(dir)) - 100 * MIB), `${dir}/most`]),
+        /** Returns the bytes that the app has counted. */
+        waitOut: async (id: string): Promise<number> => {
+          await api.waitFor(id, job => job.reason?.code === 'COORDINATOR_FULL' || ended(job), 60_000)
+          // long enough for several tries
+          await sleep(5000)
+          rmSync(`${dir}/most`)
+          expect(await api.waitFor(id, ended, 120_000)).toMatchObject({ state: 'COMPLETED' })
+          await cli(`job get ${id} --out got`)
+          const counts = readFileSync(`${cwd}/got/outputs/result`, 'utf8').trim().split('\n')
+          return counts.reduce((sum, count) => sum + Number(count), 0)
+        }
+      }
+    }
+    const compressed = (cwd: string, mib: number) =>
+      execFileSync('sh', ['-c', `seq -f %01000.0f 1e9 | head -c ${mib}M | gzip -1 >lines.gz`], { cwd })
+
+    it('delays a download, which does not start again', async () => {
+      const { submit, fill, waitOut } = await start()
+      let downloads = 0
+      const server = createServer(async (request, response) => {
+        response.writeHead(200, { 'content-length': 60 * MIB })
+        if (request.method === 'HEAD') return void response.end()
+        await new Promise(resolve => response.write(Buffer.alloc(30 * MIB), resolve))
+        // a request for the size ends early
+        if (request.socket.destroyed || response.destroyed) return
+        if (++downloads === 1) await fill()
+        response.end(Buffer.alloc(30 * MIB))
+      }).listen(0, '127.0.0.1')
+      onTestFinished(() => void server.close())
+      await once(server, 'listening')
+      const id = await submit(`--input http://127.0.0.1:${(server.address() as AddressInfo).port}/zeros`)
+      expect([await waitOut(id), downloads]).toEqual([60 * MIB, 1])
+    })
+
+    it('delays the partitioning', async () => {
+      const { api, cwd, coordinator, submit, fill, waitOut } = await start()
+      compressed(cwd, 250)
+      const isPartitioning = async () => (await freeBytes(coordinator.dataDir)) < 560 * MIB
+      const submitted = submit('--input lines.gz --partitioner lines --param partitioner.count=30000')
+      await vi.waitUntil(isPartitioning, { timeout: 60_000, interval: 5 })
+      coordinator.process.kill('SIGSTOP')
+      await fill()
+      coordinator.process.kill('SIGCONT')
+      const id = await submitted
+      expect(await api.job(id)).toMatchObject({ state: 'PARTITIONING' })
+      expect(await waitOut(id)).toBe(250 * MIB)
+    })
+
+    it('fails a job that fills the disk by itself', async () => {
+      const { api, cwd, submit } = await start()
+      compressed(cwd, 500)
+      const id = await submit('--input lines.gz --partitioner lines --param partitioner.count=30000')
+      expect(await api.waitFor(id, ended, 120_000)).toMatchObject({ state: 'FAILED', error: { code: 'NS_E_DISK' } })
+    })
   }
 )

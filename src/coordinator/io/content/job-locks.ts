@@ -152,6 +152,8 @@ function evictLocks(expiries: Map<string, number>, now: number): void {
 /** Blobs that a job step fetches or produces. They stay locked during the step and a grace period. */
 export class StepContent {
   readonly store: ChunkStore
+  /** for a step that outlasts a full disk; see `JobWaits.spaceWaiter` */
+  waitForSpace: PutOptions['waitForSpace']
   readonly #locks: ContentLocks
   readonly #release: (handedOn?: readonly string[]) => void
   #isClosed = false
@@ -177,7 +179,8 @@ export class StepContent {
 
   /** Stores content and locks it. */
   async put(data: AsyncIterable<Uint8Array> | Uint8Array, options: Omit<PutOptions, 'lock'> = {}): Promise<BlobRef> {
-    return await this.store.put(data, Object.assign({}, options, { lock: (sha256: string) => this.#lock(sha256) }))
+    const own = { lock: (sha256: string) => this.#lock(sha256), waitForSpace: this.waitForSpace }
+    return await this.store.put(data, Object.assign({}, options, own))
   }
 
   /** Resolves once any deletion in progress is done, so later writes are safe. */
