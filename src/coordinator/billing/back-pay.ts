@@ -21,6 +21,7 @@ import { termsOf } from './terms.ts'
 // with the files of both results. If the job's owner later accepts a rule under which they agree, the run is paid. The
 // job's output and receipt do not change.
 
+/** Counts from the end of the claim's job. */
 const CLAIM_MS = 30 * 24 * 3600_000
 /** Any peer can cause claims, and they keep files on the disk. */
 const MAX_CLAIMS = { inAll: 256, perHost: 32, bytes: GIB, filesEach: 256 } as const
@@ -87,8 +88,11 @@ export function reviewClaims(turn: Turn, { record }: Job, settings?: JobSettings
 /** On each tick, drops old claims and starts the next check. */
 export function advanceClaims(turn: Turn): void {
   const { state } = turn
-  for (const claim of state.claims.values())
-    if (!state.jobs.has(claim.attempt.jobId) || turn.ageOf(claim.at) >= CLAIM_MS) remove(turn, claim)
+  for (const claim of state.claims.values()) {
+    const record = state.jobs.get(claim.attempt.jobId)?.record
+    const hasExpired = record?.endedAt !== undefined && turn.ageOf(record.endedAt) >= CLAIM_MS
+    if (record === undefined || hasExpired) remove(turn, claim)
+  }
   if (state.checkedClaim !== undefined) return
   state.checkedClaim = [...state.claims.values()].find(({ rules }) => rules !== undefined)
   if (state.checkedClaim !== undefined) turn.effect({ kind: 'check-claim', claim: state.checkedClaim })

@@ -54,6 +54,19 @@ describe('a machine that differs alone', () => {
     expect(network.earned('odd')).toBe(paid)
   })
 
+  it('keeps its claims while the job runs, and for 30 days after its end', () => {
+    const { network, claims } = endedJob()
+    const { record } = findJob(network.coordinator, ID)
+    const claimsAfter = (days: number): number => {
+      network.now += days * 86_400_000
+      network.onCoordinator({ kind: 'tick' })
+      return network.coordinator.claims.size
+    }
+    // as if the job had gone on for two months after the rejections
+    record.endedAt = network.now + 60 * 86_400_000
+    expect([claimsAfter(59), claimsAfter(30), claimsAfter(2)]).toEqual([claims, claims, 0])
+  })
+
   it('is paid when a later job of the app has such a rule', () => {
     const { run, view } = endedJob()
     const before = parseByc(view().cost)
