@@ -69,6 +69,7 @@ import { moveQueuedLeases } from './scheduling/queued-leases.ts'
 import { advanceStop } from './job-stop.ts'
 import { appendChunks, consumeEvents, releaseConsumed, releaseForSpace } from './open-jobs.ts'
 import { handleWorkerMessage } from './worker-messages.ts'
+import { followCorrectedClock } from './verification/restrictions.ts'
 
 /**
  * Handles one event deterministically: all inputs come from the turn, and all outputs go into it. Throws only to
@@ -88,7 +89,7 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       handleTick(turn)
       break
     case 'peer-up':
-      if (event.role === 'worker') onWorkerUp(turn, event.peer, event.network)
+      if (event.role === 'worker') onWorkerUp(turn, event.peer, event.network, event.agent)
       break
     case 'peer-down':
       onPeerDisconnected(turn, event.peer)
@@ -286,6 +287,7 @@ const PAUSE_THRESHOLD_MS = 2000
 function handleTick(turn: Turn): void {
   const { state, now } = turn
   collectGarbageIfDue(turn)
+  followCorrectedClock(turn)
   const tickGapMs = now - (state.tickedAt ?? now)
   const wasPaused = tickGapMs > PAUSE_THRESHOLD_MS
   state.tickedAt = now

@@ -22,7 +22,13 @@ import type { FeedEntry } from './tables.ts'
 export type CoordinatorEvent =
   | { readonly kind: 'start' }
   | { readonly kind: 'tick' }
-  | { readonly kind: 'peer-up'; readonly peer: string; readonly role: string; readonly network?: string }
+  | {
+      readonly kind: 'peer-up'
+      readonly peer: string
+      readonly role: string
+      readonly network?: string | undefined
+      readonly agent?: string
+    }
   | { readonly kind: 'peer-down'; readonly peer: string }
   | { readonly kind: 'message'; readonly peer: string; readonly message: Message }
   /** a revealed result's content is in transit; `message` or `reveal-lost` follows */

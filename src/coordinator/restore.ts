@@ -54,6 +54,7 @@ import { lastChange, type WorkerReputation } from '../verification/worker-reputa
 import { lastSeenAt, progressMs } from './scheduling/absence.ts'
 import { indexChunks, noteFailure } from './job-counts.ts'
 import { backfillFeed } from './result-feed.ts'
+import { ranUnderEarlierRules } from './job-rules.ts'
 
 /** The identity of a coordinator, and the random id of this start. */
 interface BootIdentity {
@@ -183,7 +184,9 @@ export function freshState(
 async function loadChunks(store: Store, state: CoordinatorState, job: Job, now: number): Promise<void> {
   const task = await TASK_SPECS.get(store, job.record.id)
   if (task !== undefined) job.task = { ref: task }
+  const rules = new Set<boolean>()
   for await (const chunk of CHUNKS.values(store, job.record.id)) {
+    if (job.needs.platform === 'docker') for (const attempt of chunk.attempts) rules.add(ranUnderEarlierRules(attempt))
     clampTimestamps(chunk, now)
     job.chunks[chunk.index] = compactChunk(job, chunk)
     noteFailure(job, chunk)
@@ -198,6 +201,7 @@ async function loadChunks(store: Store, state: CoordinatorState, job: Job, now: 
       state.longLists.set(result, result.files)
     }
   }
+  if (rules.has(true) && !rules.has(false)) job.record.hasEarlierRules ??= true
   for await (const [id, stored] of BATCHES.entries(store, job.record.id)) loadBatch(job, id, stored)
   for await (const { worker, units } of OWN_WORK.values(store, job.record.id))
     job.ownOverflow.set(worker, BigInt(units))

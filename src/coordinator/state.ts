@@ -30,6 +30,8 @@ export interface WorkerView {
   sourceNetwork?: string | undefined
   offer?: OfferView
   draining: boolean
+  /** it is of release 0.5 or earlier; see model/run-rules.ts */
+  hasEarlierRules?: boolean
   /** the restrictions that it was last sent on this connection, as JSON */
   toldRestrictions?: string | undefined
   /** when it connected, milliseconds since the epoch */
@@ -163,6 +165,8 @@ export interface CoordinatorState {
   responsiveSince: number
   /** the last tick; undefined before the first */
   tickedAt?: number
+  /** how far steady time was ahead of the date when strikes were last adjusted to that */
+  aheadOfDateMs?: number
 
   readonly jobs: Map<string, Job>
   /** the unfinished ones; thousands of finished jobs may be retained */

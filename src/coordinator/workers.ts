@@ -12,6 +12,7 @@ import { invalidatePoolFacts } from './scheduling/pool-scans.ts'
 import { tellRestrictions } from './verification/restrictions.ts'
 import { publicNameOf } from '../model/invitation.ts'
 import { renameDonor } from './billing/donations.ts'
+import { knowsOnlyEarlierRules } from '../model/run-rules.ts'
 
 export function newWorker(peer: string, connected: boolean): WorkerView {
   return {
@@ -43,9 +44,10 @@ export function wakeWorker({ state, woken }: Turn, worker: WorkerView): void {
 }
 
 /** @param network its host network, if that is known */
-export function onWorkerUp({ state, now }: Turn, peer: string, network?: string): void {
+export function onWorkerUp({ state, now }: Turn, peer: string, network?: string, agent = ''): void {
   const worker = state.workers.get(peer) ?? newWorker(peer, true)
   state.workers.set(peer, worker)
+  worker.hasEarlierRules = knowsOnlyEarlierRules(agent)
   worker.connectedAt = now
   worker.connected = true
   worker.draining = false

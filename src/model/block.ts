@@ -131,6 +131,8 @@ export interface Block {
   readonly paramsSchema?: Readonly<Record<string, unknown>>
   /** in a job of the coordinator's owner: it runs in a container, and only other users have pushed it */
   readonly isMembersContainer?: true
+  /** in a job: set if the rules of 0.5 could change its results; lists the defaults that its image overrides */
+  readonly imageOverrides?: readonly string[]
 }
 
 /** Ids of the secrets that a block is given when it runs. */

@@ -196,7 +196,7 @@ function transportOptions(
     events: {
       onPeerUp: (peer, hello, network) => {
         transfers.setCapable(peer, hello.signedRequests === true)
-        post({ kind: 'peer-up', peer, role: hello.role, ...(network === undefined ? {} : { network }) })
+        post({ kind: 'peer-up', peer, role: hello.role, agent: hello.agent, network })
       },
       onPeerDown: peer => {
         transfers.setCapable(peer, false)

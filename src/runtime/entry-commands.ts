@@ -19,7 +19,7 @@ const INTERPRETERS: Readonly<Record<string, readonly string[]>> = {
 }
 
 /** Linux reads no more of a `#!` line. */
-const MAX_SHEBANG_BYTES = 256
+export const MAX_SHEBANG_BYTES = 256
 
 /**
  * Commands that run a task's entry script, best first. The image's own entrypoint is not used.

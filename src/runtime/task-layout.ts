@@ -54,6 +54,15 @@ export function taskLayout(task: Task, imageEnv?: Variables): TaskLayout {
   return { inputDir, outputDir, extraDirs, env }
 }
 
+/** The variables for which an image's values take the place of other defaults. */
+export function overriddenDefaults(imageEnv: Variables, cores?: number): readonly string[] {
+  const defaults: Variables = { ...REPRODUCIBLE_ENV, ...threadCounts(cores) }
+  return Object.keys(imageEnv).filter(name => {
+    const usual = defaults[name.startsWith('LC_') ? 'LC_ALL' : name]
+    return usual !== undefined && usual !== imageEnv[name] && isSetBy(imageEnv, name)
+  })
+}
+
 /** An image is the same on every machine, so its variables take the place of the defaults. */
 function isSetBy(imageEnv: Variables, name: string): boolean {
   // it would override all of these

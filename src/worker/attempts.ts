@@ -51,7 +51,7 @@ export interface LeasedTask {
   readonly cpus?: number
   /** the app gets no chunk number or count */
   readonly hidesPosition?: true
-  /** its coordinator knows only those; see model/run-rules.ts */
+  /** its job began under those, or its coordinator knows no others; see model/run-rules.ts */
   readonly hasEarlierRules?: true
   /** of its job; set only by the owner's coordinators */
   readonly priority?: number

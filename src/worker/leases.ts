@@ -63,7 +63,9 @@ export function onLease(turn: WorkerTurn, peer: string, lease: Lease): void {
       ...(lease.mayPause === true ? { mayPause: true } : {}),
       ...(lease.checkpoints === undefined ? {} : { checkpoints: acceptedTerms(state, peer, lease.checkpoints) }),
       ...(lease.hidesPosition === true ? { hidesPosition: true } : {}),
-      ...(state.coordinators.get(peer)?.hasEarlierRules === true ? { hasEarlierRules: true } : {}),
+      ...((lease.hasEarlierRules ?? state.coordinators.get(peer)?.hasEarlierRules) === true
+        ? { hasEarlierRules: true }
+        : {}),
       ...(lease.warm === true ? { warm: true } : {}),
       ...((lease.cpus ?? 0) > 0 ? { cpus: lease.cpus } : {}),
       ...(lease.showAtOnce === true ? { showAtOnce: true } : {}),

@@ -8,6 +8,11 @@ import { Api } from '../support/nodes.ts'
 import { settableClock } from '../support/wrong-clock.ts'
 import { LINE_BY_LINE, writeCopyApp } from '../upgrade/copy-app.ts'
 import { cliOf, ROOT } from '../upgrade/releases.ts'
+import { REPUTATIONS } from '../../src/coordinator/tables.ts'
+import { loadIdentity } from '../../src/network/identity.ts'
+import { openNodeStore } from '../../src/node/data-dir.ts'
+import { createLogger } from '../../src/util/logger.ts'
+import { newWorkerReputation } from '../../src/verification/worker-reputation.ts'
 
 const HOUR = 3_600_000
 const DAY = 24 * HOUR
@@ -56,6 +61,26 @@ it('keeps jobs and keys through a wrong date, and follows its correction', async
     for (const date of [createdAt, endedAt, paidAt] as number[]) expectRecent(date)
     expect((await api.call('GET', '/v1/status')).uptimeMs).toBeLessThan(HOUR)
   }
+})
+
+it('keeps a ban through a start with a date that is ahead', async () => {
+  const clock = settableClock(join(nodes.dir, 'clock'))
+  await (await nodes.start('coordinator', 'c')).stop()
+  const dataDir = join(nodes.dir, 'c')
+  const store = await openNodeStore(dataDir, await loadIdentity(dataDir), createLogger('silent'))
+  const strikes = { banned: [DAY, HOUR], forgiven: [41 * DAY, 40 * DAY] }
+  for (const [peer, ages] of Object.entries(strikes))
+    await store.batch([
+      REPUTATIONS.put(peer, { ...newWorkerReputation(peer), strikes: ages.map(ms => Date.now() - ms) })
+    ])
+  await store.close()
+  clock.setAhead(60 * DAY)
+  await nodes.start('coordinator', 'c', [], clock.env)
+  clock.setAhead(0)
+  const api = await Api.of(dataDir)
+  const isBanned = async (peer: string) => (await api.call('GET', `/v1/computing/machines/${peer}`)).machine.banned
+  await expect.poll(async () => await isBanned('banned')).toBe(true)
+  expect(await isBanned('forgiven')).toBe(false)
 })
 
 it('still removes a job once its time has really passed', async () => {

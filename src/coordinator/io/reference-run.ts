@@ -26,6 +26,7 @@ import { compareStoredResults } from './compare-results.ts'
 import { pinnedCpus } from '../verification/machine-traits.ts'
 import { checkerConfigOf, withCheckerRequirements } from '../../model/checker-config.ts'
 import { checksInParallel } from '../verification/local-checks.ts'
+import { appUnderJobRules } from '../job-rules.ts'
 
 /** Runs a chunk on the coordinator when worker results cannot decide it. */
 export async function runReference(
@@ -120,7 +121,7 @@ export async function runResultChecker(
     if (entrypoint === undefined) return done(await compareStoredResults(io, job, store, index, lists, signal))
     const dirs = await Promise.all(lists.map(async files => await blobInputs(files, store)))
     const base = await chunkTask(store, job, index)
-    const app = withCheckerRequirements(spec.app)
+    const app = withCheckerRequirements(base.block)
     const run: RunChecker = async extraInputs =>
       await runBlock(io, {
         ...base,
@@ -171,7 +172,7 @@ async function chunkTask(
   const spec = specOfApp(job.record.spec, job.chunks[index]?.app ?? 0)
   const input = job.chunks[index]?.input ?? { sha256: '', size: 0 }
   return {
-    block: spec.app,
+    block: appUnderJobRules(job.record),
     input: { directory: 'TASK_DIR', files: await blobInputs([{ path: 'data.bin', ...input }], store) },
     output: 'TASK_RESULTS_DIR',
     env: chunkEnvironment({ ...job.record, spec }, index, input.sha256),

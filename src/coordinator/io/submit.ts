@@ -36,6 +36,7 @@ import { checkJobRules } from '../../data/compare/rules.ts'
 import { findWorker } from '../reports/find-worker.ts'
 import { viewMachines } from '../reports/views.ts'
 import { calendarOf } from '../../model/services.ts'
+import { withRuleDifferences } from './rule-differences.ts'
 
 /** The submitting user; default: the coordinator's owner. */
 export interface Submitter {
@@ -96,13 +97,19 @@ export async function resolveJobRequest(
   return {
     id,
     user,
-    spec: { ...spec, params, ...(images === undefined ? {} : { images }) },
+    spec: {
+      ...spec,
+      app: await withRuleDifferences(io.blobs, app, images),
+      params,
+      ...(images === undefined ? {} : { images })
+    },
     createdAt: calendarOf(io.clock).date(),
     startedAt: now,
     budget,
     maxPrice: maxPriceOf(spec, budget),
     seed: hex(io.random.bytes(32)),
     ...(spec.after?.[0] === undefined ? {} : { isWaiting: true }),
+    hasEarlierRules: false,
     state: 'SUBMITTED',
     stateSince: now,
     times: {},
@@ -179,7 +186,11 @@ export async function resolveReplacementApp(
   checkResultChecker(io, updated)
   await checkSecrets(io, updated, user)
   checkPlatforms(io, updated, user)
-  const found = { app, params, ...(images === undefined ? {} : { images }) }
+  const found = {
+    app: await withRuleDifferences(io.blobs, app, images),
+    params,
+    ...(images === undefined ? {} : { images })
+  }
   const task = await storeTask(io, job, updated)
   if (task === undefined) return found
   return task.sha256 === taskHashOf(spec, chunkCount) ? undefined : { ...found, task }

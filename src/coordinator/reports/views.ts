@@ -30,6 +30,7 @@ import { present } from '../../util/format.ts'
 import { appLabel } from '../job-app.ts'
 import { viewOpenJob } from './open-job.ts'
 import { hasPlausibleResults } from '../../model/checker-config.ts'
+import { overrideWarnings } from '../job-rules.ts'
 
 function engineName(choice: EngineChoice): string {
   return 'builtin' in choice ? choice.builtin : `${choice.block.manifest.name}@${choice.block.manifest.version}`
@@ -113,6 +114,7 @@ function warningsOf(state: CoordinatorState, job: Job, now: number): readonly st
   return [
     ...requirementWarnings(record.spec.app.manifest),
     ...(record.dataPathNotice === undefined ? [] : [record.dataPathNotice]),
+    ...overrideWarnings(record),
     ...inputWarnings,
     ...partitionerWarnings,
     ...assemblerWarnings,

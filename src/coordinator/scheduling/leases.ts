@@ -204,6 +204,7 @@ export function lease(
       ...terms,
       chunkSeed: chunkSeed(job.record, chunk.index, chunk.input.sha256),
       ...(ignoresPosition(job.record.spec) ? { hidesPosition: true } : {}),
+      ...(job.record.hasEarlierRules === true ? { hasEarlierRules: true } : {}),
       lotHash: lotHash(auditSecretOf(job.record.seed, id)),
       ...(isFastPath && isWarmApp(job.record.spec.app.manifest) ? { warm: true } : {}),
       mayPause: true,

@@ -73,3 +73,21 @@ export function tellRestrictions(turn: Turn, peer: string): void {
   worker.toldRestrictions = told
   turn.send(peer, { standing: { restrictions } })
 }
+
+/** A smaller correction of the clock does not matter to a ban. */
+const MIN_CORRECTION_MS = 3_600_000
+
+/**
+ * Steady time never goes back, so after a date that was ahead, earlier strikes look too old. Once the clock is
+ * corrected they get their true age again.
+ */
+export function followCorrectedClock({ state, now, date }: Turn): void {
+  const { aheadOfDateMs = 0 } = state
+  const correctionMs = now - date - aheadOfDateMs
+  if (correctionMs < MIN_CORRECTION_MS) return
+  state.aheadOfDateMs = now - date
+  for (const [peer, reputation] of state.reputations) {
+    const strikes = reputation.strikes.map(at => (at + correctionMs <= now ? at + correctionMs : at))
+    if (strikes.length > 0) state.reputations.set(peer, { ...reputation, strikes: strikes.sort((a, b) => a - b) })
+  }
+}

@@ -59,5 +59,6 @@ export const blockRecord = object({
   files,
   hash: text,
   paramsSchema: Type.Optional(opaque),
-  isMembersContainer: flag
+  isMembersContainer: flag,
+  imageOverrides: Type.Optional(Type.Array(text))
 })

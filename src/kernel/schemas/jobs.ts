@@ -121,6 +121,7 @@ const job = object({
   assemblerWarnings: optional(list(text)),
   direct: optional(object({ writers: oneOf('any', 'trusted', 'none') })),
   dataPathNotice: optional(text),
+  hasEarlierRules: optional(boolean),
   inputWarnings: optional(list(text)),
   destinationWarnings: optional(list(text)),
   failed: number,
