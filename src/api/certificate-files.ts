@@ -3,11 +3,10 @@ import { readFile } from 'node:fs/promises'
 import { createSecureContext } from 'node:tls'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { Logger } from '../util/logger.ts'
+import type { Finding } from '../model/findings.ts'
+import { checkCertificate } from '../service/problems/lab-checks.ts'
 
 const POLL_MS = 10_000
-const DAY_MS = 24 * 3_600_000
-/** Automatic renewals come a month before the end. */
-const WARNING_DAYS = 14
 
 export interface KeyPair {
   readonly cert: string
@@ -19,6 +18,7 @@ export class CertificateFiles implements KeyPair {
   readonly #files: KeyPair
   readonly #listeners = new Set<() => void>()
   #pair: KeyPair
+  #whyUnusable: string | undefined
 
   private constructor(files: KeyPair, pair: KeyPair) {
     this.#files = files
@@ -42,23 +42,22 @@ export class CertificateFiles implements KeyPair {
     this.#listeners.add(listener)
   }
 
-  /** Follows the files for the life of the process, and warns daily of a certificate near its end. */
+  check(): readonly Finding[] {
+    const endsAt = new Date(new X509Certificate(this.cert).validTo)
+    return checkCertificate(endsAt, Date.now(), this.#whyUnusable ?? `renew ${this.#files.cert}`)
+  }
+
+  /** Follows the files for the life of the process. */
   watch(log: Logger): void {
-    let warnedAt = -Infinity
     const poll = async (): Promise<void> => {
       // unusable while a renewal has replaced only one of the two
       const read = await readPair(this.#files).catch(errorMessage)
+      this.#whyUnusable = typeof read === 'string' ? read : undefined
       if (typeof read !== 'string' && read.cert !== this.cert) {
         this.#pair = read
         for (const listener of this.#listeners) listener()
         log.info({}, `the renewed certificate ${this.#files.cert} is in use`)
       }
-      const endsAt = new Date(new X509Certificate(this.cert).validTo)
-      const leftMs = endsAt.getTime() - Date.now()
-      if (leftMs > WARNING_DAYS * DAY_MS || performance.now() - warnedAt < DAY_MS) return
-      warnedAt = performance.now()
-      const end = `${leftMs > 0 ? 'expires' : 'has expired'} at ${endsAt.toISOString()}`
-      log.warn({}, `the certificate ${end}; ${typeof read === 'string' ? read : `renew ${this.#files.cert}`}`)
     }
     const start = (): void => void poll().catch((err: unknown) => log.warn({ err }, 'the certificate was not checked'))
     start()

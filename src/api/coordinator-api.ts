@@ -196,11 +196,11 @@ function usesResources({ method, routeOptions: { url = '' } }: FastifyRequest): 
 }
 
 /** Serves a liveness probe, and metrics at Prometheus's default path. */
-function monitoringRoutes(server: FastifyInstance, { coordinator, commands }: NodeService): void {
+function monitoringRoutes(server: FastifyInstance, service: NodeService): void {
   server.get('/healthz', { config: { isPublic: true, rateLimit: false }, schema: { hide: true } }, async () => 'ok')
   const config = { isForAdmins: true, isForMonitoring: true }
   server.get('/metrics', { config, schema: { hide: true } }, async (_, reply) => {
-    const metrics = coordinatorMetrics(coordinator, commands)
+    const metrics = coordinatorMetrics(service)
     return await reply.header('content-type', metrics.contentType).send(await metrics.metrics())
   })
 }

@@ -66,10 +66,7 @@ export async function serveCoordinator(options: ServedCoordinatorOptions): Promi
     web.start(node.service)
     const remote = await listenRemotely(node.service, options)
     if (remote !== undefined) closers.push(remote.close)
-    if (metrics !== undefined)
-      closers.push(
-        await serveMetrics(metrics, coordinatorMetrics(node.service.coordinator, node.service.commands), log)
-      )
+    if (metrics !== undefined) closers.push(await serveMetrics(metrics, coordinatorMetrics(node.service), log))
     return {
       peerId: node.peerId,
       addresses: node.addresses,

@@ -1,10 +1,9 @@
 import { collectDefaultMetrics, Gauge, Registry } from 'prom-client'
-import type { CoordinatorAccess } from '../coordinator/access/coordinator-access.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { MIB } from '../model/units.ts'
 import type { WorkerNode } from '../node/worker-handle.ts'
 import type { Logger } from '../util/logger.ts'
-import type { CommandService } from '../commands/service/command-service.ts'
+import type { NodeService } from '../node/node-service.ts'
 import { createServer, listenAtHost, requireLocalHostHeader } from './server.ts'
 
 let processRegistry: Registry | undefined
@@ -48,7 +47,9 @@ function metricsOf(node: object, role: 'coordinator' | 'worker', addAll: (add: A
   return registry
 }
 
-export function coordinatorMetrics(coordinator: CoordinatorAccess, commands?: CommandService): Registry {
+type Sources = Pick<NodeService, 'coordinator'> & Partial<Pick<NodeService, 'commands' | 'problems'>>
+
+export function coordinatorMetrics({ coordinator, commands, problems }: Sources): Registry {
   const gauges = () => commands?.addTo(coordinator.gauges()) ?? coordinator.gauges()
   return metricsOf(coordinator, 'coordinator', add => {
     const byUser = (name: string, help: string, field: 'running' | 'queued' | 'spent' | 'available'): void =>
@@ -58,6 +59,8 @@ export function coordinatorMetrics(coordinator: CoordinatorAccess, commands?: Co
     add('slots', 'task slots of connected workers', () => gauges().workers.slots)
     add('jobs', 'jobs by state', () => gauges().jobs, 'state')
     add('jobs_stalled', 'stalled jobs, by reason code', () => gauges().stalled, 'reason')
+    const levels = () => problems?.current.map(it => [it.code, it.severity === 'broken' ? 2 : 1] as const) ?? []
+    add('problem', 'current problems, by code: 1 for a warning, 2 if something is broken', levels, 'code')
     byUser('chunks_running', 'leased chunks, by user', 'running')
     byUser('chunks_queued', 'chunks that wait for a worker, by user', 'queued')
     byUser('spent_byc', 'ByteChips that the jobs known here have cost, by user', 'spent')

@@ -2,7 +2,7 @@ import type { Command } from 'commander'
 import { type Run, withOutput } from './options.ts'
 import { colours, type CommandOptions, EXIT, printResult } from './output.ts'
 import { present } from '../util/format.ts'
-import type { Severity } from '../cluster/doctor/machine-checks.ts'
+import type { Severity } from '../model/findings.ts'
 import { diagnose, type DoctorReport } from '../cluster/doctor/diagnose.ts'
 
 const HELP = `
@@ -16,7 +16,8 @@ Each finding has a code and a severity: ok, note, warning or broken. Any broken 
   peers        CLOCK_DRIFT CLOCK_UNKNOWN VERSION_OLD PEERS_NEWER PEERS_OLDER
   worker       NO_COORDINATOR COORDINATOR_REFUSED NO_PLATFORM OWNER_STOPS OWNER_LIMITS OWNER_CONFIG
   auctions     NO_AUCTIONS AUCTIONS_LOST AUCTIONS_NOT_ENTERED
-  coordinator  NO_WORKERS SHARED_ADDRESS`
+  coordinator  NO_WORKERS SHARED_ADDRESS MACHINE_AWAY JOB_WAITING CERTIFICATE_ENDS BACKUP_OLD
+  volunteers   VOLUNTEERS_IDLE VOLUNTEERS_FEWER WORKER_BANNED`
 
 export function define(command: Command, run: Run): void {
   withOutput(command)

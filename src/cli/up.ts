@@ -22,6 +22,7 @@ import { type CommandOptions, printResult, say } from './output.ts'
 import { lifecycleHints, nextMachineLines, workerLine } from './machine-lines.ts'
 import { allowProcessIsolationOption, decideUnsandboxed, type SandboxFlags } from './sandbox-consent.ts'
 import { requireNodeBinaries } from '../cluster/missing-node.ts'
+import { type LabOptions, namesLabOptions, rememberLabOptions, withLabOptions } from './node/lab-options.ts'
 
 export function define(command: Command, run: Run): void {
   withOutput(command)
@@ -40,6 +41,7 @@ export function define(command: Command, run: Run): void {
     )
     .addOption(allowProcessIsolationOption())
     .action(run(up))
+  withLabOptions(command)
 }
 
 const MAX_ADDRESSES = 4
@@ -54,7 +56,7 @@ function addAddress(text: string, before: readonly string[] = []): string[] {
   return [...before, address + peer]
 }
 
-interface UpCommand extends CommandOptions, SandboxFlags {
+interface UpCommand extends CommandOptions, SandboxFlags, LabOptions {
   readonly name?: string
   readonly worker?: boolean
   /** multiaddrs */
@@ -75,6 +77,13 @@ async function up(command: UpCommand): Promise<void> {
     throw new NightshiftError('NS_E_USAGE', `this machine is a worker of ${place.coordinator}, and needs no address`, {
       remedy: 'give the option to "nightshift up" there; "nightshift join --address HOST:PORT" says where it has moved'
     })
+  if (namesLabOptions(command) && place?.kind === 'joined')
+    throw new NightshiftError(
+      'NS_E_USAGE',
+      `this machine is a worker of ${place.coordinator}, and has no coordinator`,
+      { remedy: 'give the option to "nightshift up" there' }
+    )
+  await rememberLabOptions(dataDirectory('coordinator'), command)
   if (hasWorker || command.allowProcessIsolation === true) await setUnsandboxed(await decideUnsandboxed(command))
   await requireNodeBinaries(dataDirectory('coordinator'), dataDirectory('worker'))
   say('starting …')

@@ -43,27 +43,30 @@ export async function requireFreeWorker(): Promise<void> {
  * @returns whether running tasks kept the worker from being restarted or stopped
  */
 export async function applyLending(lending: Lending, { start = true, freesDisk = false } = {}): Promise<boolean> {
-  if (await reloadIfBusy(lending)) return true
+  if (await reload(lending)) return true
   await restartWith(lending, start, freesDisk)
   return false
 }
 
-async function reloadIfBusy(lending: Lending): Promise<boolean> {
+/** Returns whether that is enough. An idle worker reloads only to withdraw its names from a lab that it leaves. */
+async function reload(lending: Lending): Promise<boolean> {
   const dataDir = dataDirectory('worker')
   const [endpoint, status] = [await runningNode('worker', dataDir), await runningWorkerStatus()]
-  if (endpoint === undefined || status?.lentTo === undefined || status.running.length + status.queued === 0)
-    return false
+  if (endpoint === undefined || status?.lentTo === undefined) return false
   const before = await readLending(dataDir)
   if (before === undefined || !hasSameNames(before, lending)) return false
+  const isBusy = status.running.length + status.queued > 0
+  const isLeaving = lending.coordinators.length < before.coordinators.length
+  if (!isBusy && !(isLeaving && (before.publicName ?? before.team) !== undefined)) return false
   await writeLending(dataDir, lending)
-  try {
-    await new ApiClient(endpoint, 'worker').post('/v1/owner/lending/reload')
-    return true
-  } catch {
-    // a worker of an earlier release
-    await writeLending(dataDir, before)
-    return false
-  }
+  // a worker of an earlier release has no such route
+  const hasReloaded = await new ApiClient(endpoint, 'worker').post('/v1/owner/lending/reload').then(
+    () => true,
+    () => false
+  )
+  if (isBusy && hasReloaded) return true
+  await writeLending(dataDir, before)
+  return false
 }
 
 /** For a worker that has finished the tasks of its last coordinator. A service needs the file; see `restartWith`. */

@@ -2,15 +2,16 @@ import { ApiClient } from '../sdk/client/api-client.ts'
 import { readEndpoint } from '../api/endpoint.ts'
 import type { ServedWorkerStatus } from '../api/worker.ts'
 import type { CoordinatorAccess } from '../coordinator/access/coordinator-access.ts'
-import type { OfflineMachine } from '../coordinator/reports/views.ts'
 import { NightshiftError } from '../model/errors.ts'
 import type { Reachability } from '../model/machine.ts'
-import { shortPeer } from '../model/labels.ts'
-import type { UnreachedPeer } from '../protocol/transport.ts'
 import { localNodeDirs } from '../sdk/client/connect.ts'
-import { formatDuration } from '../util/format.ts'
+import type { Finding } from '../model/findings.ts'
 
-export type CoordinatorStatus = ReturnType<CoordinatorAccess['status']> & { readonly role?: undefined }
+export type CoordinatorStatus = ReturnType<CoordinatorAccess['status']> & {
+  readonly role?: undefined
+  /** for administrators, from release 0.7 on */
+  readonly problems?: readonly Finding[]
+}
 
 export type NodeStatus = (CoordinatorStatus | ServedWorkerStatus) & { readonly reachability: Reachability }
 
@@ -37,15 +38,4 @@ export async function readNodes(dataDir: string | undefined): Promise<NodeStatus
       }
     })
   )
-}
-
-/** "nas (uD1rf2nh), yours, for 3 h 5 min" */
-export function machineAwayText({ name, peer, own, since }: OfflineMachine, now: number): string {
-  const who = name === '' ? shortPeer(peer) : `${name} (${shortPeer(peer)})`
-  return `${who}${own ? ', yours' : ''}, for ${formatDuration(now - since)}`
-}
-
-/** Explains why a configured peer is not connected. */
-export function unreachedText({ addresses, why, since }: UnreachedPeer, now: number): string {
-  return `not connected to ${addresses.join(' or ')}, for ${formatDuration(now - since)}: ${why}`
 }

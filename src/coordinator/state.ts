@@ -115,6 +115,8 @@ export interface CoordinatorConfig {
   readonly user: string
   /** for jobs that specify no budget, units */
   readonly defaultBudget: bigint
+  /** the owner's account is topped up as needed, and the owner's jobs have no default budget */
+  readonly autoTopup?: boolean
   readonly leaseTtlMs: number
   /** jobs are removed this long after their end; 0, the default, keeps them */
   readonly keepJobsMs?: number

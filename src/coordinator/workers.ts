@@ -211,6 +211,21 @@ function noteMachine(turn: Turn, peer: string, reported: Pick<Offer, 'name' | 'p
   }
 }
 
+/** A machine whose public name matches loses its host name too, which often names its owner. */
+export function eraseNames(turn: Turn, matches: (name: string) => boolean): void {
+  const { machines, donations } = turn.state
+  const kept = (name?: string): string | undefined => (name !== undefined && matches(name) ? undefined : name)
+  for (const [peer, { publicName, team }] of donations)
+    renameDonor(turn, peer, { publicName: kept(publicName), team: kept(team) })
+  for (const [peer, known] of machines) {
+    const [publicName, team] = [kept(known.publicName), kept(known.team)]
+    if (publicName === known.publicName && team === known.team) continue
+    const machine = { ...known, publicName, team, name: publicName === known.publicName ? known.name : '' }
+    machines.set(peer, machine)
+    turn.write(MACHINES.put(peer, machine))
+  }
+}
+
 function noteMachineLeft(turn: Turn, peer: string): void {
   const known = turn.state.machines.get(peer)
   if (known !== undefined) remember(turn, peer, { ...known, seenAt: turn.now })

@@ -90,7 +90,7 @@ const rejectPrivate =
     if (!isInternalNetworkAddress(ip) && !routerList.check(ip, isIPv6(ip) ? 'ipv6' : 'ipv4')) return
     // omits the IP, so that users cannot enumerate internal DNS
     throw new NightshiftError('NS_E_INPUT_UNREADABLE', `${host} is an address inside the coordinator's own network`, {
-      remedy: 'only its operator may open that: "coordinator --allow-inner-sources"'
+      remedy: 'only its operator may open that: give --allow-inner-sources to "up", "invite" or "coordinator"'
     })
   }
 

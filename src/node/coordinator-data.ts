@@ -96,6 +96,7 @@ function configFor(options: CoordinatorOptions) {
     isPrivate: options.reach?.networkKey !== undefined,
     user: 'local',
     defaultBudget: parseByc(DEFAULT_BUDGET),
+    autoTopup: options.autoTopup === true,
     leaseTtlMs: LEASE_TTL_MS,
     keepJobsMs: (options.keepJobsDays ?? 0) * DAY_MS,
     keepResultsBytes: (options.keepResultsGiB ?? 10) * 1024 ** 3,

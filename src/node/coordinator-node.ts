@@ -50,6 +50,8 @@ import type { NodeService } from './node-service.ts'
 import { RESERVE_BYTES } from '../fs/disk-reserve.ts'
 import { KeepAwake } from './keep-awake.ts'
 import { JobWaits } from '../coordinator/io/job-waits.ts'
+import type { Finding } from '../model/findings.ts'
+import { PROBLEM_CHECK_MS, Problems } from '../service/problems/problems.ts'
 
 const TICK_MS = 250
 const DISK_POLL_MS = 2000
@@ -83,7 +85,8 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
     }
     const storage = await openStorage(data, later)
     // peers can connect from here on, so do not await anything until the event loop exists
-    const transport: Transport = opened.add('network', await openTransport(transportOptions(data, storage, later)))
+    const open = options.openTransport ?? openTransport
+    const transport: Transport = opened.add('network', await open(transportOptions(data, storage, later)))
     const io: CoordinatorIo = ioOf(data, storage, later)
     const receiver: RevealInbox = new RevealInbox(io)
     const loop: CoordinatorLoop = startLoop(data, io)
@@ -349,5 +352,9 @@ async function openServices(
   // before joins are served, since a worker exits if its token is unknown
   if (options.joinSecret !== undefined) await service.joinTokens.register('deployment', options.joinSecret)
   const pools = opened.add('pools', await Pools.open(io, dataDir, commands, service.joinTokens))
-  return { ...service, commands, pools, takeSnapshot: async () => await snapshots.take() }
+  const onChecked = (found: readonly Finding[]): void => service.webhooks.noteProblems(found)
+  const problems = new Problems({ ...options, ...service, clock: io.clock, onChecked })
+  await problems.check()
+  opened.every('problem watch', PROBLEM_CHECK_MS, () => void problems.check())
+  return { ...service, commands, pools, problems, takeSnapshot: async () => await snapshots.take() }
 }

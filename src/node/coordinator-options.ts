@@ -3,10 +3,14 @@ import type { TurnHook } from './event-loop.ts'
 import type { CommonNodeOptions } from './node-options.ts'
 import type { OwnCluster } from './own-cluster.ts'
 import type { WebHandler } from '../network/web/web-handler.ts'
+import type { Finding } from '../model/findings.ts'
+import type { openTransport } from '../network/transport.ts'
 
 export interface CoordinatorOptions extends CommonNodeOptions {
   /** the user's initial ByteChips, issued once per data directory; default 1000 */
   readonly openingBalance?: string
+  /** issue ByteChips as the owner's jobs need them, and give those no default budget; default false */
+  readonly autoTopup?: boolean | undefined
   /** peers whose results are accepted without verification */
   readonly trusted: readonly string[]
   /** additional own workers; not persisted */
@@ -35,8 +39,12 @@ export interface CoordinatorOptions extends CommonNodeOptions {
   readonly web?: WebHandler
   /** the public page's TLS certificate, PEM; default: the page uses plain HTTP */
   readonly certificate?: string | undefined
+  /** reports a certificate near its end */
+  readonly checkCertificate?: (() => readonly Finding[]) | undefined
   /** for a temporary cluster that runs only command jobs: it opens no sandbox for apps, and serves few routes */
   readonly isForCommands?: boolean | undefined
   /** for test clusters */
   readonly onTurn?: TurnHook
+  /** for simulations; default: libp2p */
+  readonly openTransport?: typeof openTransport
 }

@@ -18,7 +18,7 @@ const MAX_ENTRIES = { jobs: 20, hidden: 1000, allowed: 100 } as const
 interface PageContext {
   readonly store: Store
   readonly jobList: JobList
-  readonly coordinator: Pick<CoordinatorAccess, 'donations' | 'gauges'>
+  readonly coordinator: Pick<CoordinatorAccess, 'donations' | 'gauges' | 'eraseNames'>
 }
 
 type Progress = Pick<LabView, 'jobs' | 'hours' | 'results' | 'connected' | 'contributors' | 'teams'>
@@ -69,6 +69,12 @@ export class LabPage {
     const key = nameKey(publicNameOf(name) ?? '')
     if (key === '') throw new NightshiftError('NS_E_USAGE', 'the name is empty')
     await this.#change(({ hidden }) => ({ hidden: withEntry(hidden, key, isHidden) }))
+  }
+
+  /** Deletes a name wherever it is stored. A machine that still gives it brings it back. */
+  async erase(name: string): Promise<void> {
+    await this.setHidden(name, false)
+    await this.#context.coordinator.eraseNames(other => nameKey(other) === nameKey(publicNameOf(name) ?? ''))
   }
 
   /** @param address an IP address, or an IPv6 prefix as the settings list it */

@@ -141,7 +141,15 @@ export interface StoredTemplate extends Template {
   readonly updatedAt: number
 }
 
-export const WEBHOOK_EVENTS = ['job.running', 'job.stalled', 'job.completed', 'job.failed', 'job.aborted'] as const
+export const WEBHOOK_EVENTS = [
+  'job.running',
+  'job.stalled',
+  'job.completed',
+  'job.failed',
+  'job.aborted',
+  'problem.began',
+  'problem.ended'
+] as const
 export type WebhookEvent = (typeof WEBHOOK_EVENTS)[number]
 
 /** A URL that receives a user's job events. */

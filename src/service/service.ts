@@ -25,6 +25,7 @@ import { Templates } from './templates.ts'
 import { Uploads } from './uploads.ts'
 import { Webhooks } from './webhooks.ts'
 import { LabPage } from './lab-page.ts'
+import type { Problems } from './problems/problems.ts'
 
 export interface ServiceOptions {
   readonly dataDir: string
@@ -107,6 +108,7 @@ export interface Service extends ServiceParts {
   readonly rights: ContentRights
   readonly coupons: Coupons
   readonly webhooks: Webhooks
+  readonly problems: Problems
   readonly pools: Pools
   /** Makes a consistent copy of the data directory inside it, for `nightshift backup`. */
   readonly takeSnapshot: () => Promise<object>
@@ -117,7 +119,7 @@ export async function openService(
   parts: ServiceParts,
   coordinator: CoordinatorAccess,
   commands: JobSource
-): Promise<Omit<Service, 'pools' | 'takeSnapshot'>> {
+): Promise<Omit<Service, 'problems' | 'pools' | 'takeSnapshot'>> {
   const people = await UserRegistry.open({ store: parts.records, urgentStore: store, key: parts.key, clock, random })
   const joinCodes = new JoinCodes({
     key: parts.key,
@@ -157,7 +159,18 @@ export async function openService(
     random
   })
   const coupons = new Coupons(store, clock, random, ledger)
-  const webhooks = await Webhooks.open({ store: records, key, clock, random, jobs, list: jobList, connections, log })
+  const isAdmin = (id: string): boolean => people.isAdmin(id)
+  const webhooks = await Webhooks.open({
+    store: records,
+    key,
+    clock,
+    random,
+    jobs,
+    list: jobList,
+    isAdmin,
+    connections,
+    log
+  })
   return {
     ...parts,
     coordinator,

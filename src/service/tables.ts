@@ -53,5 +53,7 @@ export const WEBHOOKS = stored('webhook').collection<StoredWebhook>()
 export const DELIVERIES = stored('delivery').collection<Delivery>()
 /** last state reported to webhooks, by job id */
 export const NOTIFIED_STATES = stored('told-state').collection<string>()
+/** by webhook: the codes of the current problems that it was told of */
+export const NOTIFIED_PROBLEMS = stored('told-problems').collection<readonly string[]>()
 /** by job id */
 export const COMMAND_JOBS = stored('command-job').collection<CommandJobRecord>()

@@ -4,7 +4,7 @@ import type { JobAccess } from '../coordinator/access/jobs.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { JobView } from '../model/job.ts'
 import { LIMITS } from '../model/limits.ts'
-import { calendarOf, type Clock, type Random, type Store } from '../model/services.ts'
+import { calendarOf, type Clock, type Random, type Store, type Write } from '../model/services.ts'
 import type { JobState } from '../model/states.ts'
 import type { Connections } from '../network/network-guard.ts'
 import { deadline } from '../util/deadline.ts'
@@ -12,9 +12,10 @@ import { retryAfterMs } from '../util/http/retry-after.ts'
 import type { Logger } from '../util/logger.ts'
 import { backoff } from '../util/backoff.ts'
 import type { ServiceKey } from './service-key.ts'
-import { DELIVERIES, NOTIFIED_STATES, WEBHOOKS } from './tables.ts'
+import { DELIVERIES, NOTIFIED_PROBLEMS, NOTIFIED_STATES, WEBHOOKS } from './tables.ts'
 import type { WebhookEvent, Webhook, StoredWebhook, Delivery } from './records.ts'
 import type { JobList } from './job-list.ts'
+import type { Finding } from '../model/findings.ts'
 
 /** Queue limits per webhook. Size is limited too, since a user can make a job's error long. */
 const MAX_WAITING = 1000
@@ -31,13 +32,15 @@ interface WebhooksContext {
   readonly random: Random
   readonly jobs: JobAccess
   readonly list: JobList
+  /** default: nobody is */
+  readonly isAdmin?: (userId: string) => boolean
   readonly connections: Connections
   readonly log: Logger
 }
 
 /**
- * Delivers job events, signed according to the Standard Webhooks specification. Each is persisted before it is sent,
- * and retried until the receiver responds with 2xx.
+ * Delivers events of jobs and problems, signed according to the Standard Webhooks specification. Each is persisted
+ * before it is sent, and retried until the receiver responds with 2xx.
  */
 export class Webhooks {
   readonly #context: WebhooksContext
@@ -51,6 +54,7 @@ export class Webhooks {
   #seq = 0
   #timer: NodeJS.Timeout | undefined
   #watching: Promise<void> = Promise.resolve()
+  #notingProblems: Promise<void> | undefined
 
   private constructor(context: WebhooksContext) {
     this.#context = context
@@ -82,7 +86,7 @@ export class Webhooks {
   async close(): Promise<void> {
     this.#ended.abort()
     clearTimeout(this.#timer)
-    await Promise.allSettled([this.#watching, ...this.#sending.values()])
+    await Promise.allSettled([this.#watching, this.#notingProblems, ...this.#sending.values()])
   }
 
   list(userId: string): readonly Webhook[] {
@@ -100,6 +104,10 @@ export class Webhooks {
       throw new NightshiftError('NS_E_USAGE', 'invalid webhook URL', {
         remedy: 'write https://HOST/PATH, without a user name or password'
       })
+    if (events.some(isOfProblems) && this.#context.isAdmin?.(userId) !== true)
+      throw new NightshiftError('NS_E_FORBIDDEN', "only administrators are told of the coordinator's problems", {
+        remedy: 'name only the events of jobs'
+      })
     if (this.list(userId).length >= LIMITS.webhooks)
       throw new NightshiftError('NS_E_TOO_LARGE', `there are ${LIMITS.webhooks} webhooks, and more are not allowed`)
     const id = `wh_${Buffer.from(random.bytes(12)).toString('hex')}`
@@ -116,7 +124,11 @@ export class Webhooks {
     // Update memory first, so that an in-flight delivery cannot resurrect it.
     this.#hooks.delete(id)
     for (const delivery of left) this.#waiting.delete(delivery.id)
-    await this.#context.store.batch([WEBHOOKS.delete(id), ...left.map(({ seq }) => DELIVERIES.delete([id, seq]))])
+    await this.#context.store.batch([
+      WEBHOOKS.delete(id),
+      NOTIFIED_PROBLEMS.delete(id),
+      ...left.map(({ seq }) => DELIVERIES.delete([id, seq]))
+    ])
   }
 
   /**
@@ -156,7 +168,7 @@ export class Webhooks {
   }
 
   async #noteChange(id: string): Promise<void> {
-    const { list, store } = this.#context
+    const { list } = this.#context
     const summary = list.sourceOf(id).summary(id)
     // Otherwise the map would grow without bound.
     if (summary === undefined) this.#lastEvents.delete(id)
@@ -177,11 +189,39 @@ export class Webhooks {
       )
       .filter(hook => hasCapacity(this.#waitingFor(hook.id)))
       .map(hook => this.#deliveryOf(hook, body))
-    await store.batch([
-      NOTIFIED_STATES.put(id, event),
-      ...deliveries.map(delivery => DELIVERIES.put([delivery.webhookId, delivery.seq], delivery))
-    ])
+    await this.#enqueue(deliveries, NOTIFIED_STATES.put(id, event))
     this.#lastEvents.set(id, event)
+  }
+
+  /** Tells webhooks of the problems that have begun or ended. What cannot be stored now is told at a later call. */
+  noteProblems(problems: readonly Finding[]): void {
+    const { isAdmin, log } = this.#context
+    if (this.#ended.signal.aborted) return
+    const hooks = [...this.#hooks.values()].filter(
+      ({ events, userId }) => events.some(isOfProblems) && isAdmin?.(userId)
+    )
+    this.#notingProblems ??= Promise.all(hooks.map(async hook => await this.#tellProblems(hook, problems)))
+      .catch((err: unknown) => log.error({ err }, 'failed to queue webhook deliveries'))
+      .then(() => (this.#notingProblems = undefined))
+  }
+
+  async #tellProblems(hook: StoredWebhook, problems: readonly Finding[]): Promise<void> {
+    const told = (await NOTIFIED_PROBLEMS.get(this.#context.store, hook.id)) ?? []
+    const current = new Map(problems.map(problem => [problem.code, problem]))
+    const news = [
+      ...[...current.values()].filter(({ code }) => !told.includes(code)).map(data => ['problem.began', data] as const),
+      ...told.filter(code => !current.has(code)).map(code => ['problem.ended', { code }] as const)
+    ]
+    if (news.length === 0 || !hasCapacity(this.#waitingFor(hook.id))) return
+    const deliveries = news
+      .filter(([type]) => hook.events.includes(type))
+      .map(([type, data]) => this.#deliveryOf(hook, JSON.stringify({ type, timestamp: this.#timestamp(), data })))
+    await this.#enqueue(deliveries, NOTIFIED_PROBLEMS.put(hook.id, [...current.keys()]))
+  }
+
+  /** @param told records what the deliveries tell, in the same batch */
+  async #enqueue(deliveries: readonly Delivery[], told: Write): Promise<void> {
+    await this.#context.store.batch([told, ...deliveries.map(it => DELIVERIES.put([it.webhookId, it.seq], it))])
     for (const delivery of deliveries) this.#waiting.set(delivery.id, delivery)
     if (deliveries.length > 0) this.#sendDue()
   }
@@ -298,6 +338,8 @@ export class Webhooks {
     return new Date(this.#context.clock.now()).toISOString()
   }
 }
+
+const isOfProblems = (event: WebhookEvent): boolean => event.startsWith('problem.')
 
 const hasCapacity = (waiting: readonly Delivery[]): boolean =>
   waiting.length < MAX_WAITING && waiting.reduce((chars, { body }) => chars + body.length, 0) < MAX_WAITING_CHARS

@@ -20,7 +20,11 @@ export function onOwnerUpdate(turn: WorkerTurn, { rules, seen, command, lentTo }
   const { owner } = turn.state
   if (rules !== undefined) owner.rules = rules
   if (seen !== undefined) owner.seen = seen
-  if (lentTo !== undefined) turn.state.config = { ...turn.state.config, lentTo }
+  if (lentTo !== undefined) {
+    turn.state.config = { ...turn.state.config, lentTo }
+    // the last offer to a lab that it leaves withdraws the owner's names
+    sendOffers(turn)
+  }
   freeDisk(turn)
   if (command === null) {
     delete owner.command

@@ -11,6 +11,7 @@ import { coordinatorPolicy } from './coordinator-policy.ts'
 import { appDenied, imageDenied, runShareOf, whyNoNewWork } from './owner/restrictions.ts'
 import type { WorkerState } from './state.ts'
 import { explainWithheld, whyNoContainerGpus, whyNoContainers, whyNoGpus } from './withheld.ts'
+import { pick } from '../util/pick.ts'
 
 /** Why this machine cannot run the job at any price, if so. */
 export function whyIneligible(state: WorkerState, peer: string, announce: Announce, now: number): Reason | undefined {
@@ -129,8 +130,7 @@ export function offeredResources(state: WorkerState, coordinator: string) {
     numericClass: machine.numericClass,
     operator: config.operator,
     ...(config.name === undefined ? {} : { name: config.name }),
-    ...(config.publicName === undefined ? {} : { publicName: config.publicName }),
-    ...(config.team === undefined ? {} : { team: config.team }),
+    ...(config.lentTo?.has(coordinator) === false ? {} : pick(config, ['publicName', 'team'])),
     cpuModel: machine.hardware.cpuModel.slice(0, 200),
     arch: machine.hardware.arch,
     bandwidth: machine.bandwidth,

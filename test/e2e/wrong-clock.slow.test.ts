@@ -78,7 +78,8 @@ it('keeps a ban through a start with a date that is ahead', async () => {
   await nodes.start('coordinator', 'c', [], clock.env)
   clock.setAhead(0)
   const api = await Api.of(dataDir)
-  const isBanned = async (peer: string) => (await api.call('GET', `/v1/computing/machines/${peer}`)).machine.banned
+  const isBanned = async (peer: string) =>
+    (await api.call('GET', `/v1/computing/machines/${peer}`)).machine.banned as boolean
   await expect.poll(async () => await isBanned('banned')).toBe(true)
   expect(await isBanned('forgiven')).toBe(false)
 })

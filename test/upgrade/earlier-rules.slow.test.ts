@@ -118,7 +118,7 @@ it.each(['private', 'local'])('keeps the rules of a %s job through an upgrade fr
   const worker = await addWorker('w', released)
   const options = `--app ./zoned --partitioner lines --param partitioner.count=1 --input lines --trust ${trust} --data c`
   const { id } = (await cli(`job run ${options} --detach`)) as { id: string }
-  await expect.poll(async () => (await cli(`job describe ${id} --data c`)).chunks.done).toBeGreaterThan(0)
+  await expect.poll(async () => (await cli(`job describe ${id} --data c`)).chunks.done as number).toBeGreaterThan(0)
   await worker.stop('SIGKILL')
   const current = await upgrade()
   expect((await current(`job describe ${id} --data c`)).chunks.done).toBeLessThan(CHUNKS)
@@ -133,7 +133,8 @@ it.each(['private', 'local'])('keeps the rules of a %s job through an upgrade fr
         .map(async name => await readFile(join(dir, out, name), 'utf8'))
     )
   expect(await contents('kept/outputs')).toEqual(Array.from({ length: CHUNKS }, () => UNDER_0_5))
-  expect(await current(`job run ${options} --reuse ${id} --out again`)).toMatchObject({ reuse: { chunks: 0 } })
+  const again = await current(`job run ${options} --reuse ${id} --out again`)
+  expect(await current(`job describe ${again.id} --data c`)).toMatchObject({ reuse: { chunks: 0 } })
 })
 
 it('gives an app that asks for them those rules, and only to workers that know the setting', async () => {

@@ -24,7 +24,7 @@ const JoinCodeResponse = Type.Object({
 })
 
 /** The coordinator itself and its workers. */
-export function machineRoutes(server: Routes, { coordinator, joinCodes, takeSnapshot }: Service): void {
+export function machineRoutes(server: Routes, { coordinator, joinCodes, problems, takeSnapshot }: Service): void {
   const about = (summary: string) => ({ schema: { summary } })
   const aboutOne = (summary: string) => ({ schema: { summary, params: ById } })
   /** Evidence contains result hashes, which allow guessing attacks, so other members must not see it. */
@@ -32,7 +32,10 @@ export function machineRoutes(server: Routes, { coordinator, joinCodes, takeSnap
     ({ id, role }: User) =>
     ({ jobId }: { readonly jobId: string }): boolean =>
       role === 'admin' || (coordinator.jobs.has(jobId) && coordinator.jobs.submitted(jobId).user === id)
-  server.get('/status', about('The coordinator'), async () => coordinator.status())
+  server.get('/status', about('The coordinator; for an administrator, with its problems'), async ({ user }) => ({
+    ...coordinator.status(),
+    ...(user.role === 'admin' && { problems: problems.current })
+  }))
   server.get('/reachability', about('Whether other machines can reach it'), async () => coordinator.reachability())
   server.post('/snapshots', { config: { isForAdmins: true }, schema: { hide: true } }, async ({ keyId, tokenId }) => {
     // Only someone who can read the data directory can copy the snapshot, and remove it.

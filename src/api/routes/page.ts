@@ -36,6 +36,11 @@ export function pageSettingsRoutes(server: Routes, { page, invitations }: Servic
     { config, schema: { summary: 'Take a job off the public page', params: ById } },
     async ({ user, params }) => await after(page.removeJob(user, params.id))
   )
+  server.delete(
+    '/page/names/:id',
+    { config, schema: { summary: "Erase a volunteer's or a team's name", params: ById } },
+    async ({ params }) => await after(page.erase(params.id))
+  )
   for (const [method, isIn] of [
     ['PUT', true],
     ['DELETE', false]

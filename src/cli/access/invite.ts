@@ -11,6 +11,9 @@ import { timeText } from '../../util/format.ts'
 import { claimMachineRoot, dataDirectory } from '../../util/paths.ts'
 import { addCommand, parseDurationOption, repeatable, type Run, withCoordinator, withOutput } from '../options.ts'
 import { type CommandOptions, printResult, printRows, say } from '../output.ts'
+import { NightshiftError } from '../../model/errors.ts'
+import { quoted } from '../../util/shell-line.ts'
+import { type LabOptions, namesLabOptions, rememberLabOptions, withLabOptions } from '../node/lab-options.ts'
 
 const PATH = '/v1/auth/invitations'
 
@@ -25,11 +28,12 @@ export function define(command: Command, run: Run): void {
     .option('--url <url>', 'where a reverse proxy serves that page; implies --web')
     .allowExcessArguments(false)
     .action(run(invite))
+  withLabOptions(command)
   withCoordinator(addCommand(command, 'list', 'list the invitations')).action(run(list))
   withCoordinator(addCommand(command, 'revoke <id>', 'stop an invitation from being accepted')).action(run(revoke))
 }
 
-interface InviteCommand extends CommandOptions {
+interface InviteCommand extends CommandOptions, LabOptions {
   readonly name?: string
   readonly description?: string
   /** milliseconds */
@@ -41,8 +45,8 @@ interface InviteCommand extends CommandOptions {
 }
 
 async function invite(command: InviteCommand): Promise<void> {
-  const { data, output, name, description, expires, spending, address, web, url } = command
-  const client = await coordinatorToInviteTo(data)
+  const { output, name, description, expires, spending, address, web, url } = command
+  const client = await coordinatorToInviteTo(command)
   const made = await client.post<InvitationView>(PATH, {
     name,
     description,
@@ -76,16 +80,24 @@ function explainLink({ name, id }: InvitationView): void {
 }
 
 /** The coordinator that commands use. If there is none, a public one is started in the background. */
-async function coordinatorToInviteTo(data: string | undefined): Promise<Nightshift> {
+async function coordinatorToInviteTo(command: InviteCommand): Promise<Nightshift> {
+  const { data } = command
   const found = await ifCoordinatorRunning(findCoordinator(data))
+  if (found?.isElsewhere === true && namesLabOptions(command))
+    throw new NightshiftError('NS_E_USAGE', "the coordinator's options can be changed only on its machine", {
+      remedy: 'run this there'
+    })
   if (found?.isElsewhere === true) return found
   const dataDir = found?.dataDir ?? resolve(data ?? dataDirectory('coordinator'))
-  if (found !== undefined && (await runningNode('coordinator', dataDir)) !== undefined) return found
+  const isRunning = found !== undefined && (await runningNode('coordinator', dataDir)) !== undefined
+  if (isRunning && !namesLabOptions(command)) return found
   if ((await readOwnCluster(dataDir))?.ownOnly === true) throw privateCoordinatorError()
   if (data === undefined) claimMachineRoot()
+  await rememberLabOptions(dataDir, command)
+  if (isRunning) return await findCoordinator(dataDir)
   await ensurePrivateDirectory(dataDir)
-  const { pid } = await startBackgroundNode('coordinator', dataDir)
-  const stop = data === undefined ? 'nightshift down' : `kill ${pid}`
+  await startBackgroundNode('coordinator', dataDir)
+  const stop = data === undefined ? 'nightshift down' : `nightshift down --data ${quoted(data)}`
   say(`started a public coordinator in the background; "${stop}" stops it`)
   return await findCoordinator(dataDir)
 }

@@ -18,6 +18,7 @@ export function define(command: Command, run: Run): void {
     .action(run(editList('jobs')))
   withCoordinator(addCommand(command, 'hide <name>', 'leave a contributor or a team out of the rankings'))
     .option('--remove', 'rank the name again')
+    .option('--erase', 'delete the name from the database instead; earnings stay')
     .action(run(editList('hidden')))
   withCoordinator(addCommand(command, 'allow <ip>', 'let a classroom lend from behind one address'))
     .option('--remove', 'give the address the usual limits')
@@ -54,13 +55,14 @@ async function readMarkdown(file: string): Promise<string> {
 interface EditCommand extends CommandOptions {
   readonly title?: string
   readonly remove?: boolean
+  readonly erase?: boolean
 }
 
 function editList(list: 'jobs' | 'hidden' | 'allowed') {
-  return async (entry: string, { data, output, title, remove }: EditCommand): Promise<void> => {
+  return async (entry: string, { data, output, title, remove, erase }: EditCommand): Promise<void> => {
     const client = await findCoordinator(data)
-    const path = `${PATH}/${list}/${encodeURIComponent(entry)}`
-    await (remove === true ? client.delete(path) : client.put(path, { title }))
+    const path = `${PATH}/${erase === true ? 'names' : list}/${encodeURIComponent(entry)}`
+    await ((remove ?? erase) === true ? client.delete(path) : client.put(path, { title }))
     print(output, await client.get<PageStatus>(PATH))
   }
 }

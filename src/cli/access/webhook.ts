@@ -10,7 +10,8 @@ export function define(webhook: Command, run: Run): void {
   command('add <url>', 'send job events to a URL; the signing secret is shown only once')
     .option(
       '--event <name>',
-      'job.running, job.stalled, job.completed, job.failed or job.aborted, repeatable; default the last three',
+      'problem.began, problem.ended, job.running, job.stalled, job.completed, job.failed or job.aborted, ' +
+        'repeatable; default the last three',
       repeatable
     )
     .action(run(create))

@@ -77,6 +77,11 @@ function planLines(plan: JobPlan, uploadMs: number): string[] {
         (price.withinBudget ? '' : ': NOT ENOUGH for the typical price, raise --budget')
     )
   if (plan.placed) lines.push(`  time        ${totalTimeText(plan, uploadMs)}`)
+  if (plan.fundsEnd !== undefined) {
+    const { funds, afterChunks, afterMs } = plan.fundsEnd
+    const time = afterMs === undefined ? '' : `, in about ${formatDuration(afterMs)}`
+    lines.push(`  funds       ${roundedAmount(funds)} BYC end after ${counted(afterChunks, 'chunk')}${time}`)
+  }
   if (plan.egress !== undefined) lines.push(...egressLines(plan.egress))
   lines.push(...(plan.warnings ?? []).map(text => `  warning     ${text}`))
   if (plan.refusal !== undefined) lines.push(`  refused     ${plan.refusal.message}; ${plan.refusal.remedy ?? ''}`)

@@ -16,6 +16,9 @@ import { say } from '../output.ts'
 import { readSecret } from '../user-input.ts'
 import { CertificateFiles } from '../../api/certificate-files.ts'
 import { rotateLog } from '../../node/log-rotation.ts'
+import { type LabOptions, readLabOptions } from './lab-options.ts'
+
+const KEEP_JOBS_DAYS = 30
 
 export function define(command: Command, run: Run): void {
   withNodeOptions(
@@ -31,13 +34,13 @@ export function define(command: Command, run: Run): void {
       integerInRange(0, 65_535)
     )
     .option('--opening-balance <byc>', 'initial ByteChip balance, at the first start only; default 1000')
+    .option('--auto-topup', 'issue ByteChips as your own jobs need them, without a default budget')
     .option('--trust <peer-id>', 'trusted worker, whose results need no replication; repeatable', repeatable)
     .option('--own <peer-id>', 'own worker, trusted and unbilled; repeatable', repeatable)
     .option(
       '--keep-jobs <days>',
-      'retention of finished jobs and their output; 0 keeps them forever',
-      numberIn(0, 36_500),
-      30
+      `retention of finished jobs and their output; 0 keeps them forever; default ${KEEP_JOBS_DAYS}`,
+      numberIn(0, 36_500)
     )
     .option(
       '--keep-results <gib>',
@@ -57,23 +60,21 @@ export function define(command: Command, run: Run): void {
     .action(run(runCoordinator))
 }
 
-interface CoordinatorCommand extends NodeCommand, RemoteApiCommand {
-  readonly apiPort?: number
-  readonly openingBalance?: string
-  readonly trust?: readonly string[]
-  readonly own?: readonly string[]
-  /** days */
-  readonly keepJobs: number
-  readonly keepResults?: number
-  readonly joinTokenFile?: string
-  readonly metricsKeyFile?: string
-  readonly adoptReceipts?: boolean
-  readonly allowProcessIsolation?: boolean
-  readonly allowInnerSources?: boolean
-  /** also run a worker with this many slots, see `serveStandalone` */
-  readonly workerSlots?: number
-  readonly commandsOnly?: boolean
-}
+type CoordinatorCommand = NodeCommand &
+  RemoteApiCommand &
+  LabOptions & {
+    readonly apiPort?: number
+    readonly openingBalance?: string
+    readonly trust?: readonly string[]
+    readonly own?: readonly string[]
+    readonly joinTokenFile?: string
+    readonly metricsKeyFile?: string
+    readonly adoptReceipts?: boolean
+    readonly allowProcessIsolation?: boolean
+    /** also run a worker with this many slots, see `serveStandalone` */
+    readonly workerSlots?: number
+    readonly commandsOnly?: boolean
+  }
 
 async function runCoordinator(given: CoordinatorCommand): Promise<void> {
   hardenProcess()
@@ -85,7 +86,7 @@ async function runCoordinator(given: CoordinatorCommand): Promise<void> {
   const joinSecret = isDeployed
     ? await (await import('./provisioning.ts')).provisionCluster(dataDir, joinTokenFile)
     : undefined
-  const command = await withOwnCluster(given, dataDir)
+  const command = await withOwnCluster({ ...(await readLabOptions(dataDir)), ...given }, dataDir)
   const remoteApi = await remoteApiOf(command)
   if (command.containersOfOthers === true || isBackgroundNode(command)) await enterDelegatedScope()
   // Imported lazily (about a second), so that --help and usage errors are instant.
@@ -103,12 +104,14 @@ async function runCoordinator(given: CoordinatorCommand): Promise<void> {
     ...(port === undefined ? {} : { listen: [`/ip4/0.0.0.0/tcp/${port.port}`] }),
     dataDir,
     ...remoteApi,
+    checkCertificate: tls instanceof CertificateFiles ? () => tls.check() : undefined,
     apiPort: command.apiPort,
     openingBalance: command.openingBalance,
     trusted: command.trust ?? [],
     own: command.own ?? [],
     ownCluster: command.ownCluster,
-    keepJobsDays: command.keepJobs,
+    autoTopup: command.autoTopup,
+    keepJobsDays: command.keepJobs ?? KEEP_JOBS_DAYS,
     keepResultsGiB: command.keepResults,
     adoptReceipts: command.adoptReceipts === true,
     joinSecret,

@@ -37,7 +37,7 @@ function apiAddress(text: string): ApiAddress {
   return { host: host.replace(/^\[(.*)\]$/, '$1'), port: Number(port) }
 }
 
-function proxyIp(text: string): string {
+export function proxyIp(text: string): string {
   try {
     trustedProxies(text)
   } catch {

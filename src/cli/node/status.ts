@@ -12,10 +12,11 @@ import { colours, type CommandOptions, print, printResult, say } from '../output
 import { formatBytes, formatDuration, present, reasonText, roundedAmount } from '../../util/format.ts'
 import { joinLines } from '../machine-lines.ts'
 import { containerNotice } from '../../node/worker-notices.ts'
-import { readNodes, type NodeStatus, unreachedText, machineAwayText } from '../../cluster/node-status.ts'
+import { readNodes, type NodeStatus } from '../../cluster/node-status.ts'
 import { describeRestriction } from '../../model/restriction.ts'
 import { findMissingNode } from '../../cluster/missing-node.ts'
 import { localNodeDirs } from '../../sdk/client/connect.ts'
+import { machineAwayText, unreachedText } from '../../service/problems/checks.ts'
 
 export function define(command: Command, run: Run): void {
   withOutput(command)
@@ -73,12 +74,17 @@ function nodeLines(node: NodeStatus): string[] {
     ...reachabilityLines(node.reachability, now)
   ]
   if (node.role === 'worker') return [...workerLines(node, now), ...connectionLines]
-  const { condition } = node
+  const { condition, problems = [] } = node
+  // these have lines of their own
+  const shown = ['MACHINE_AWAY', 'PEER_UNREACHED', condition?.code]
   return present(
     `coordinator ${shortPeer(node.peerId)}, version ${node.version}, up for ${formatDuration(node.uptimeMs)}`,
     `  ${counted(node.workers, 'worker')} connected, ${counted(node.jobs, 'job')} known`,
     ...node.away.map(machine => `  away: ${machineAwayText(machine, now)}`),
     condition !== undefined && colours.yellow(`  ${condition.code}: ${condition.text}`),
+    ...problems
+      .filter(({ code }) => !shown.includes(code))
+      .flatMap(({ code, text, remedy }) => [colours.yellow(`  ${code}: ${text}`), `    what to do: ${remedy}`]),
     ...connectionLines,
     ...joinLines(node.addresses, node.ownOnly)
   )

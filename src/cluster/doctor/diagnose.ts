@@ -12,23 +12,28 @@ import { localNodeDirs } from '../../sdk/client/connect.ts'
 import type { CoordinatorStatus } from '../node-status.ts'
 import { formatDuration } from '../../util/format.ts'
 import { stoppedServiceOf } from '../service/service-node.ts'
-import { broken, checkDirectory, checkMachine, checkOpenFiles, type Finding, ok } from './machine-checks.ts'
+import { checkDirectory, checkMachine } from './machine-checks.ts'
 import {
   checkAuctions,
-  checkClock,
-  checkCoordinator,
   checkOwnerFile,
-  checkReachability,
-  checkUnreached,
   checkVersions,
   checkWithheld,
   checkWorker,
-  type DialResult,
   type SeenAuction
 } from './node-checks.ts'
 import { failedSelfTest, runSelfTests } from './self-tests.ts'
 import { checkInstallation } from './service-checks.ts'
 import { checkSleep } from './sleep-checks.ts'
+import { broken, type Finding, ok } from '../../model/findings.ts'
+import {
+  checkClock,
+  checkCoordinator,
+  checkOpenFiles,
+  checkReachability,
+  checkUnreached,
+  type DialResult
+} from '../../service/problems/checks.ts'
+import { isOfLab } from '../../service/problems/lab-checks.ts'
 
 /** Findings about the machine, or about the node of one data directory. */
 export interface DoctorReport {
@@ -129,7 +134,8 @@ async function checkRunning(api: ApiClient, hasJoined: boolean): Promise<readonl
     checkClock(peers),
     ...checkVersions(peers, status.version, VERSION)
   ]
-  if (status.role !== 'worker') return [...common, ...checkCoordinator(status)]
+  if (status.role !== 'worker')
+    return [...common, ...checkCoordinator(status), ...(status.problems ?? []).filter(isOfLab)]
   const failures = Object.entries(status.failedSelfTests ?? {}).map(([platform, why]) => failedSelfTest(platform, why))
   const findings = [...common, ...checkWorker(status, hasJoined), ...failures]
   // own machines do not compete for work

@@ -1,7 +1,6 @@
 import { existsSync } from 'node:fs'
-import { access, constants, open, readdir } from 'node:fs/promises'
+import { access, constants, open } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
-import { GIB } from '../../model/units.ts'
 import { runsUnsandboxed } from '../own-machine.ts'
 import { probeViews } from '../../commands/runtime/probe-views.ts'
 import { connectEngine, type EngineInfo, findSocket } from '../../runtime/containers/engine.ts'
@@ -23,24 +22,19 @@ import { detectIsolation, sandboxProblem } from '../../runtime/sandbox/isolation
 import { readHardware } from '../../runtime/hardware/hardware.ts'
 import { errorMessage } from '../../model/errors.ts'
 import { type Gpu, type Hardware, isLendable } from '../../model/machine.ts'
-import { freeBytes, RESERVE_BYTES } from '../../fs/disk-reserve.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 import { HASH_FLOODING, isVulnerableToHashFlooding } from '../../util/hash-flooding.ts'
-import { openFileLimitOf } from '../../util/open-files.ts'
 import { dataRoot } from '../../util/paths.ts'
-import { formatBytes } from '../../util/format.ts'
 import { GPUS_NEED_ENGINE } from '../../worker/withheld.ts'
 import os from 'node:os'
 import { findPerl } from '../../commands/runtime/launcher.ts'
+import { broken, type Finding, note, ok, warning } from '../../model/findings.ts'
+import { checkSpace } from '../../service/problems/checks.ts'
 
 /** A node fsyncs before every acknowledgement. Above this latency the disk delays results and payments. */
 const SLOW_SYNC_MS = 50
 const SYNCS = 5
 const DATA_DIR_REMEDY = 'make it writable for this user, or choose another with --data'
-/** A coordinator needs a socket per peer, plus its database files. */
-const MIN_OPEN_FILES = 4096
-/** Above this fraction of the file descriptor limit, connections will soon fail. */
-const MAX_FD_USAGE = 0.8
 
 /** Checks the data directory for write access, fsync latency and free space. */
 export async function checkDirectory(dir: string): Promise<readonly Finding[]> {
@@ -57,7 +51,7 @@ export async function checkDirectory(dir: string): Promise<readonly Finding[]> {
           `the data directory ${dir} is not there, and cannot be made in ${nearest}`,
           DATA_DIR_REMEDY
         )
-    return [found, await space(nearest)]
+    return [found, await checkSpace(nearest)]
   }
   const syncs = await timeSyncs(dir)
   if (typeof syncs === 'string')
@@ -71,7 +65,7 @@ export async function checkDirectory(dir: string): Promise<readonly Finding[]> {
           'put the data directory on an SSD or a local disk: results and payments wait for these writes'
         )
       : ok('DISK_SYNC', `a synced write takes ${syncs.toFixed(1)} ms`),
-    await space(dir)
+    await checkSpace(dir)
   ]
 }
 
@@ -102,30 +96,6 @@ async function timeSyncs(dir: string): Promise<number | string> {
   } catch (error) {
     return errorMessage(error)
   }
-}
-
-async function space(dir: string): Promise<Finding> {
-  const free = await freeBytes(dir)
-  const remedy = 'free space on that disk, or move the data directory with --data'
-  if (free < RESERVE_BYTES)
-    return broken('DISK_FULL', `${formatBytes(free)} are free for ${dir}: the database may fail to write`, remedy)
-  return free < GIB
-    ? warning('DISK_LOW', `${formatBytes(free)} are free for ${dir}`, remedy)
-    : ok('DISK_SPACE', `${formatBytes(free)} are free`)
-}
-
-/** Checks the file descriptor limit and, for a running node, its usage. */
-export async function checkOpenFiles(pid: number | undefined): Promise<readonly Finding[]> {
-  if (process.platform !== 'linux') return []
-  const dir = `/proc/${pid ?? 'self'}`
-  const limit = openFileLimitOf(pid)
-  if (limit === undefined)
-    return [note('OPEN_FILES', 'how many files the node may open is not known: it runs as another user')]
-  const used = pid === undefined ? 0 : (await readdir(`${dir}/fd`).catch(() => [])).length
-  const text = `${used === 0 ? '' : `${used} of `}${limit === Infinity ? 'unlimited' : limit} files may be open`
-  const remedy = 'raise the limit: "ulimit -n 65536" before its start, or LimitNOFILE in its service'
-  if (used > limit * MAX_FD_USAGE) return [broken('OPEN_FILES', `${text}: connections will be refused`, remedy)]
-  return [limit < MIN_OPEN_FILES ? warning('OPEN_FILES', text, remedy) : ok('OPEN_FILES', text)]
 }
 
 /** Approximate minimum for a node and its apps. */
@@ -304,29 +274,3 @@ function capacity({ cores, memoryMiB, memoryAvailableMiB, gpus }: Hardware): rea
 }
 
 /** `broken`: not working. `warning`: degraded or about to fail. `note`: informational. */
-export type Severity = 'ok' | 'note' | 'warning' | 'broken'
-
-/** The result of one `nightshift doctor` check. */
-export interface Finding {
-  /** stable, machine-readable identifier */
-  readonly code: string
-  readonly severity: Severity
-  readonly text: string
-  readonly remedy?: string
-}
-
-export function ok(code: string, text: string): Finding {
-  return { code, severity: 'ok', text }
-}
-
-export function note(code: string, text: string, remedy?: string): Finding {
-  return { code, severity: 'note', text, remedy }
-}
-
-export function warning(code: string, text: string, remedy: string): Finding {
-  return { code, severity: 'warning', text, remedy }
-}
-
-export function broken(code: string, text: string, remedy: string): Finding {
-  return { code, severity: 'broken', text, remedy }
-}

@@ -1,101 +1,16 @@
-import type { OfflineMachine } from '../../coordinator/reports/views.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import type { Reachability } from '../../model/machine.ts'
 import { coordinatorLabel } from '../../model/invitation.ts'
 import { counted, shortPeer } from '../../model/labels.ts'
 import { ownerFile, readOwnerRules } from '../../node/owner-watch.ts'
-import type { PeerIntroduction, UnreachedPeer } from '../../protocol/transport.ts'
+import type { PeerIntroduction } from '../../protocol/transport.ts'
 import { allowanceOf, IDLE_CONDITIONS } from '../../worker/owner/allowance.ts'
 import type { WorkerStatus } from '../../worker/reports.ts'
 import type { AuctionView } from '../../worker/state.ts'
-import { machineAwayText, type CoordinatorStatus, unreachedText } from '../node-status.ts'
-import { formatDuration, formatTime, present, reasonText } from '../../util/format.ts'
-import { broken, type Finding, note, ok, warning } from './machine-checks.ts'
+import { formatTime, present, reasonText } from '../../util/format.ts'
+import { broken, type Finding, note, ok, warning } from '../../model/findings.ts'
 import { describeRestriction } from '../../model/restriction.ts'
 import { isNewer, versionOfAgent } from '../../model/versions.ts'
-import { sharedAddressRemedy, sharedAddressText } from '../../model/shared-address.ts'
-
-/** The fields of `GET /v1/computing/reachability` used here. */
-export interface DialResult extends Pick<Reachability, 'dialable'> {
-  readonly addresses?: readonly {
-    readonly address: string
-    readonly dialable: boolean | 'unknown'
-    readonly reason?: string
-  }[]
-  readonly relay?: unknown
-}
-
-/** Only a coordinator must be dialable; workers connect outbound. */
-export function checkReachability(
-  { dialable, addresses = [], relay }: DialResult,
-  role: 'coordinator' | 'worker'
-): Finding {
-  if (dialable === true) {
-    const reached = addresses.filter(address => address.dialable === true).map(({ address }) => address)
-    return ok('DIALABLE', `others can dial this node at ${reached.join(', ')}`)
-  }
-  if (dialable === 'unknown')
-    return note(
-      'DIALABLE_UNKNOWN',
-      'whether others can dial this node is not known yet: no peer has tried',
-      'stay connected to a peer for a while'
-    )
-  const failed = addresses.find(address => address.dialable === false)
-  const where = failed === undefined ? '' : ` at ${failed.address}`
-  const why = failed?.reason === undefined ? '' : `: ${failed.reason}`
-  const text = `others cannot dial this node${where}${why}`
-  const hasRelay = relay !== undefined && relay !== null
-  if (role === 'worker')
-    return note(
-      'NOT_DIALABLE',
-      `${text}; a worker dials out itself, so this is harmless${hasRelay ? ', and it has a relay' : ''}`
-    )
-  if (hasRelay)
-    return note('NOT_DIALABLE', `${text}; it is reachable through a relay`, 'forward its port for faster transfers')
-  return broken(
-    'NOT_DIALABLE',
-    text,
-    'open and forward the TCP port of --listen to this machine, or let workers on the local network find it'
-  )
-}
-
-/** Warns about configured peers that are not connected. */
-export function checkUnreached(unreached: readonly UnreachedPeer[], now: number): readonly Finding[] {
-  return unreached.map(peer =>
-    warning(
-      'PEER_UNREACHED',
-      unreachedText(peer, now),
-      peer.remedy ?? 'check that the node there runs and that its address is right'
-    )
-  )
-}
-
-/** The protocol tolerates clock skew, but schedules, receipts and TLS certificates do not. */
-const MAX_CLOCK_SKEW_MS = 5000
-
-/** Compares this machine's clock with the median of its peers' clocks. */
-export function checkClock(peers: readonly PeerIntroduction[]): Finding {
-  const known = peers.map(({ clockAheadMs }) => clockAheadMs).filter(ms => ms !== undefined)
-  const aheadMs = medianOf(known)
-  if (aheadMs === undefined)
-    return note(
-      'CLOCK_UNKNOWN',
-      peers.length === 0 ? 'no peer is connected to compare the clock with' : 'no connected peer tells the time'
-    )
-  const whose =
-    `${known.length === 1 ? 'that of the one peer' : `the median of ${known.length} peers' clocks`} ` + 'connected'
-  if (Math.abs(aheadMs) <= MAX_CLOCK_SKEW_MS)
-    return ok('CLOCK', `its clock is within ${(Math.abs(aheadMs) / 1000).toFixed(1)} s of ${whose}`)
-  return warning(
-    'CLOCK_DRIFT',
-    `this machine's clock is ${formatDuration(Math.abs(aheadMs))} ${aheadMs > 0 ? 'behind' : 'ahead of'} ${whose}`,
-    'enable NTP: "timedatectl set-ntp true"; if this clock is right, the peers\' clocks are wrong'
-  )
-}
-
-function medianOf(values: readonly number[]): number | undefined {
-  return [...values].sort((a, b) => a - b)[Math.floor(values.length / 2)]
-}
+import { medianOf } from '../../service/problems/checks.ts'
 
 /** Compares the version that this node runs with the installed one and with those of its peers. */
 export function checkVersions(
@@ -136,37 +51,6 @@ export function checkVersions(
   if (findings.some(({ code }) => code !== 'PEERS_OLDER')) return findings
   const compared = versions.length === 0 ? '' : `, as new as that of ${counted(versions.length, 'peer')}`
   return [ok('VERSION', `version ${running}${compared}`), ...findings]
-}
-
-export function checkCoordinator({ condition, workers, away, sharedAddress }: CoordinatorStatus): readonly Finding[] {
-  return [
-    ...away.map(machine => checkAway(machine, Date.now())),
-    ...(condition === undefined
-      ? []
-      : [
-          broken(
-            condition.code,
-            condition.text,
-            'if no other process has the newer ledger: "nightshift ledger adopt-receipts"'
-          )
-        ]),
-    ...(sharedAddress === undefined
-      ? []
-      : [note('SHARED_ADDRESS', sharedAddressText(sharedAddress), sharedAddressRemedy(sharedAddress))]),
-    workers > 0
-      ? ok('WORKERS', `${counted(workers, 'worker')} connected`)
-      : note(
-          'NO_WORKERS',
-          'no worker is connected',
-          '"nightshift up" starts one on this machine; "nightshift status" says how others connect'
-        )
-  ]
-}
-
-function checkAway(machine: OfflineMachine, now: number): Finding {
-  const text = `a machine is away: ${machineAwayText(machine, now)}`
-  const remedy = 'check that it is on and that "nightshift service status" there says that its worker runs'
-  return machine.own ? warning('MACHINE_AWAY', text, remedy) : note('MACHINE_AWAY', text, remedy)
 }
 
 /** Checks for anything that blocks or limits a running worker. */

@@ -11,7 +11,7 @@ import { removeTree } from '../../fs/remove-tree.ts'
 import { createScratchDirectory } from '../../fs/scratch-directory.ts'
 import { createLogger } from '../../util/logger.ts'
 import { cacheDirectory } from '../../util/paths.ts'
-import { broken, type Finding, ok, warning } from './machine-checks.ts'
+import { broken, type Finding, ok, warning } from '../../model/findings.ts'
 
 /**
  * Runs a real task on each platform, as nodes test some only when a job needs them. A container engine is left to

@@ -3,7 +3,7 @@ import { isLingering, NO_LINGER } from '../service/manager.ts'
 import { findMissingProgram, installedFile, managerOf, reinstallCommand } from '../service/service-node.ts'
 import { onlyLends } from '../service/spec.ts'
 import { isHardenedUnit, ROLES } from '../service/unit-files.ts'
-import { broken, type Finding, warning } from './machine-checks.ts'
+import { broken, type Finding, warning } from '../../model/findings.ts'
 
 /** Checks what a node was started with: its Node, and its service if it has one. */
 export async function checkInstallation(dataDir: string): Promise<readonly Finding[]> {

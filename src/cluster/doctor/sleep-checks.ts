@@ -8,7 +8,7 @@ import { formatDuration } from '../../util/format.ts'
 import { PACKAGE_ROOT } from '../../util/program-files.ts'
 import { quoted } from '../../util/shell-line.ts'
 import { tryReadText } from '../../util/try-read.ts'
-import { type Finding, note, warning } from './machine-checks.ts'
+import { type Finding, note, warning } from '../../model/findings.ts'
 
 /** What suspends this machine on mains power when nobody uses it. */
 interface AutoSuspend {

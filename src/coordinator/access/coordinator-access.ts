@@ -8,7 +8,14 @@ import type { CoordinatorIo } from '../io/coordinator-io.ts'
 import { behindReason } from '../billing/takeover.ts'
 import { type CoordinatorGauges, coordinatorGauges } from '../reports/metrics.ts'
 import { type MachineActivity, machineActivity } from '../reports/machine-load.ts'
-import { offlineMachines, type MachineRecord, type MachineView, viewMachine, viewMachines } from '../reports/views.ts'
+import {
+  isLongGone,
+  offlineMachines,
+  type MachineRecord,
+  type MachineView,
+  viewMachine,
+  viewMachines
+} from '../reports/views.ts'
 import type { Donation, Incident } from '../state.ts'
 import { ContentAccess } from './content.ts'
 import { EphemeralAccess } from './ephemeral.ts'
@@ -20,6 +27,8 @@ import { findWorker } from '../reports/find-worker.ts'
 import { sharedAddressAmong } from '../reports/shared-addresses.ts'
 import type { SharedAddress } from '../../model/shared-address.ts'
 import { calendarOf } from '../../model/services.ts'
+import { viewVolunteers, type VolunteersView } from '../reports/volunteers.ts'
+import { eraseNames } from '../workers.ts'
 
 /** Offline machines listed in the status. */
 const MAX_OFFLINE_LISTED = 10
@@ -86,6 +95,10 @@ export class CoordinatorAccess {
     return coordinatorGauges(state, offlineMachines(state, clock.now()).length)
   }
 
+  volunteers(): VolunteersView {
+    return viewVolunteers(this.#io.state, this.#io.clock.now())
+  }
+
   /** Listen addresses. */
   addresses(): readonly string[] {
     return this.#io.transport.addresses({ isSure: true })
@@ -101,8 +114,12 @@ export class CoordinatorAccess {
     return this.#io.transport.introductions()
   }
 
-  /** Workers that are connected, or that the coordinator remembers. */
+  /** Workers that are connected, or were not long ago. */
   workers(): readonly MachineView[] {
+    return this.#allWorkers().filter(machine => !isLongGone(machine, this.#io.clock.now()))
+  }
+
+  #allWorkers(): readonly MachineView[] {
     const versions = this.#versions()
     return viewMachines(this.#io.state, this.#io.clock.now()).map(machine => ({
       ...this.#withCommands(machine),
@@ -165,6 +182,11 @@ export class CoordinatorAccess {
     return Array.from(donations, ([peer, donation]) => ({ ...donation, isDismissed: dismissed.has(peer) }))
   }
 
+  /** Deletes the public names and teams that match. Earnings and hours stay. */
+  async eraseNames(matches: (name: string) => boolean): Promise<void> {
+    await this.#io.request({ kind: 'transaction', apply: turn => eraseNames(turn, matches) })
+  }
+
   sharedAddress(): SharedAddress | undefined {
     const { workers, dismissed } = this.#io.state
     return sharedAddressAmong([...workers.values()].filter(({ connected, peer }) => connected && !dismissed.has(peer)))
@@ -197,7 +219,7 @@ export class CoordinatorAccess {
   }
 
   #find(end: string, isCandidate?: (machine: MachineView) => boolean): string {
-    return findWorker(this.workers(), end, isCandidate)
+    return findWorker(this.#allWorkers(), end, isCandidate)
   }
 
   incidents(): readonly Incident[] {

@@ -177,7 +177,8 @@ export class JobAccess {
   summary(id: string): JobSummary | undefined {
     const record = this.record(id)
     if (record === undefined) return undefined
-    const { user, state, reason, createdAt, endedAt, spec } = record
+    const { user, state, createdAt, endedAt, spec } = record
+    const reason = this.#io.state.waits?.get(id) ?? record.reason
     return { user, state, reason, createdAt, endedAt, after: spec.after }
   }
 

@@ -12,7 +12,7 @@ import {
 import type { Transfer } from '../../ledger/journal-entry.ts'
 import { CLIENT_KEY_PREFIX } from '../../ledger/ledger.ts'
 import { chunkPrice } from '../../market/pricing.ts'
-import { formatByc, isEnough } from '../../model/bytechip.ts'
+import { formatByc, isEnough, UNITS_PER_BYC } from '../../model/bytechip.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
 import { workMs } from '../scheduling/estimates.ts'
@@ -43,6 +43,18 @@ function fundingAccounts({ ledger, contributors }: CoordinatorState, user: strin
   return [userAccount(user), ...workers].map(id => ledger.account(id))
 }
 
+function isToppedUp({ config }: CoordinatorState, user: string): boolean {
+  return config.autoTopup === true && user === config.user
+}
+
+/** Over 100,000 years of one core, and still within what the wire format can carry. */
+const NO_BUDGET = 1_000_000_000n * UNITS_PER_BYC
+
+/** The budget of a job that names none. */
+export function defaultBudgetOf(state: CoordinatorState, user: string): bigint {
+  return isToppedUp(state, user) ? NO_BUDGET : state.config.defaultBudget
+}
+
 /** Units available for a user's jobs. */
 export function userFunds(state: CoordinatorState, user: string): bigint {
   return fundingAccounts(state, user).reduce((sum, account) => sum + available(account), 0n)
@@ -52,7 +64,8 @@ export function userFunds(state: CoordinatorState, user: string): bigint {
 export function withdrawable(turn: Turn, job: Job): bigint {
   const { user } = job.record
   const left = budgetLeft(turn.state, job)
-  const limits = [userFunds(turn.state, user), limitLeft(turn, user) ?? left]
+  const inAccount = isToppedUp(turn.state, user) ? left : userFunds(turn.state, user)
+  const limits = [inAccount, limitLeft(turn, user) ?? left]
   return limits.reduce((min, limit) => (limit < min ? limit : min), left)
 }
 
@@ -105,6 +118,9 @@ export function fundEscrow(turn: Turn, job: Job, price: bigint, runs?: number): 
   const missing = price - onHand
   const wanted = rest > missing ? rest : missing
   const amount = wanted < max ? wanted : max
+  const lacking = amount - userFunds(state, job.record.user)
+  if (lacking > 0n && isToppedUp(state, job.record.user))
+    topUp(turn, { kind: 'top-up', user: job.record.user, amount: lacking, note: 'automatic top-up' })
   turn.book({ key: `funds:${job.record.id}:${state.ledger.head.seq}`, transfers: withdrawals(state, job, amount) })
   countSpending(turn, job.record.user, amount)
 }
@@ -134,6 +150,7 @@ export function checkFunds(turn: Turn, job: Job): void {
   const chunk = chunkPrice(needs, workMs(job), 1000)
   const min = chunk < record.budget ? chunk : record.budget
   checkLimit(turn, record.user, record.spec.config.budget === undefined ? min : record.budget)
+  if (isToppedUp(state, record.user)) return
   if (!isEnough(onHand, min))
     throw new NightshiftError('NS_E_FUNDS', lowAccountText(state, record), { remedy: topUpRemedy(state, record) })
   if (record.spec.config.budget === undefined || isEnough(onHand, record.budget)) return
@@ -172,7 +189,7 @@ export function noFundsReason(turn: Turn, job: Job, price: bigint): Reason {
   // twice the estimate, because a run holds more than its expected price
   const rest = 2n * (soFar > price ? soFar : price) * BigInt(executionsWanted(job) + job.active.size + 1)
   const inBudget = budgetLeft(state, job)
-  const inAccount = userFunds(state, user)
+  const inAccount = isToppedUp(state, user) ? inBudget : userFunds(state, user)
   const inLimit = limitLeft(turn, user)
   const isRationed = fundsOf(turn, job) >= price
   const next =

@@ -1,10 +1,9 @@
 import { createHash } from 'node:crypto'
-import { blobInputs } from '../../data/blocks/task-inputs.ts'
 import { chunkFiles, noChunks } from '../../data/blocks/task-files.ts'
 import { builtinEngines, partitionerFor } from '../../data/engines/engines.ts'
 import { isolatedPartitioner } from '../../data/engines/process/engine-process.ts'
 import { type Warn, Warnings } from '../../data/engines/warnings.ts'
-import type { Block, ByteRange, ChunkData, ProgramEngine } from '../../model/block.ts'
+import type { ByteRange, ChunkData } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { type FileRef, totalSize } from '../../model/files.ts'
 import { isBuiltin, type JobSpec } from '../../model/job.ts'
@@ -23,14 +22,14 @@ import { Destination } from './destination.ts'
 import { hashedSource, hashJobSource, ingestEarly } from './ingest.ts'
 import { requireJobQuota } from './memory-quota.ts'
 import type { StepContent } from './content/job-locks.ts'
-import { type EngineRun, processLimits, runEngine } from './run-engine.ts'
+import { processLimits } from './run-engine.ts'
 import { scanInput } from './scan-input.ts'
 import { ignoresPosition } from '../../model/chunk-position.ts'
 import { EqualChunks } from './equal-chunks.ts'
 import { acquireUserPermit } from './user-permits.ts'
 import { postReusedResults } from './reuse.ts'
 import { whenSpace } from '../../fs/disk-reserve.ts'
-import { lackedSpace } from './job-waits.ts'
+import { cutInSandbox, partitionInSandbox } from './partition-in-sandbox.ts'
 
 /** Chunks in one event. */
 const EVENT_CHUNKS = 256
@@ -405,59 +404,4 @@ async function head(
       for (let next = await iterator.next(); next.done !== true; next = await iterator.next()) yield next.value
     })()
   }
-}
-
-/** Cut points, which a program engine writes next to its chunks. */
-const CUTS_FILE = 'cuts.json'
-const MAX_CUTS_BYTES = 16 * 1024 * 1024
-
-async function partitionInSandbox(
-  io: CoordinatorIo,
-  job: Job,
-  engine: Block | ProgramEngine,
-  content: StepContent,
-  { signal, warn }: CutOptions
-): Promise<readonly BlobRef[]> {
-  const { id, user, spec } = job.record
-  const made: FileRef[] = []
-  let isStoring = false
-  const cut = async (): Promise<unknown> =>
-    await cutInSandbox(io, { engine, jobId: id, user, spec, signal, warn, keepsLog: true }, async file => {
-      // the partitioner's own files must not count as another program's
-      if (!isStoring) content.waitForSpace = await io.waits.spaceWaiter(id, signal)
-      isStoring = true
-      made.push({ path: file.path, ...(await content.put(file.data, { signal })) })
-    })
-  const cuts = await io.waits.withDiskSpace(id, signal, cut, outcome => !isStoring && lackedSpace(outcome))
-  await io.store.batch([cuts === undefined ? CUTS.delete(id) : CUTS.put(id, cuts)])
-  return chunkFiles(made).map(({ sha256, size }) => ({ sha256, size }))
-}
-
-/** Runs a partitioner. Returns a program engine's cut points for the assembler. */
-async function cutInSandbox(
-  io: CoordinatorIo,
-  run: Omit<EngineRun, 'input' | 'collect'>,
-  onChunk: EngineRun['collect']
-): Promise<unknown> {
-  const { source } = run.spec
-  const files =
-    source.length === 0 && 'manifest' in run.engine
-      ? bypassSource().map(({ path, size }) => ({ path, size, content: new Uint8Array() }))
-      : await blobInputs(source, io.blobs)
-  let cuts: unknown
-  await runEngine(io, 'partitioner', {
-    ...run,
-    input: { directory: 'SOURCE_DIR', files },
-    collect: async file => {
-      if ('manifest' in run.engine || file.path !== CUTS_FILE) await onChunk(file)
-      else if (file.size <= MAX_CUTS_BYTES) cuts = await jsonOf(file.data)
-    }
-  })
-  return cuts
-}
-
-async function jsonOf(data: AsyncIterable<Uint8Array>): Promise<unknown> {
-  const parts: Uint8Array[] = []
-  for await (const part of data) parts.push(part)
-  return JSON.parse(Buffer.concat(parts).toString('utf8'))
 }

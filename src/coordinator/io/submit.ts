@@ -37,6 +37,7 @@ import { findWorker } from '../reports/find-worker.ts'
 import { viewMachines } from '../reports/views.ts'
 import { calendarOf } from '../../model/services.ts'
 import { withRuleDifferences } from './rule-differences.ts'
+import { defaultBudgetOf } from '../billing/funds.ts'
 
 /** The submitting user; default: the coordinator's owner. */
 export interface Submitter {
@@ -92,7 +93,7 @@ export async function resolveJobRequest(
   await checkSecrets(io, spec, user)
   await checkSource(io, spec)
   const { config } = request
-  const budget = config.budget === undefined ? io.state.config.defaultBudget : parseByc(config.budget)
+  const budget = config.budget === undefined ? defaultBudgetOf(io.state, user) : parseByc(config.budget)
   const now = io.clock.now()
   return {
     id,

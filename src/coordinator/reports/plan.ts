@@ -1,6 +1,6 @@
 import { askedPrice, priceCeiling } from '../billing/prices.ts'
 import { priceTooHigh } from '../../market/auction.ts'
-import { formatByc } from '../../model/bytechip.ts'
+import { formatByc, parseByc } from '../../model/bytechip.ts'
 import type { JobError } from '../../model/job.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
 import { runsHere } from '../verification/local-checks.ts'
@@ -35,6 +35,7 @@ import { sharedAddressAmong } from './shared-addresses.ts'
 import type { TabSupport } from '../../model/tab-support.ts'
 import { tabSupportOf } from './tab-support.ts'
 import { describeChecker } from '../../model/checker-config.ts'
+import { withdrawable } from '../billing/funds.ts'
 
 interface Band<T> {
   readonly low: T
@@ -106,6 +107,8 @@ export interface JobPlan {
   }
   /** from partitioning to the last verified result; unset if the chunk duration is unknown */
   readonly eta?: PlannedTime
+  /** set if the budget, the account or the monthly limit ends before the job, at the typical price */
+  readonly fundsEnd?: { readonly funds: string; readonly afterChunks: number; readonly afterMs?: number | undefined }
   readonly matching: readonly PlannedWorker[]
   readonly refused: readonly { readonly worker: string; readonly reasons: readonly Reason[] }[]
   /** why it could not be placed */
@@ -143,42 +146,24 @@ export function planOf(state: CoordinatorState, job: Job, chunks: ChunkCount, no
   const workers = matching
     .map(({ worker, price }) => planned(turn, job, worker, price, value))
     .sort((a, b) => Number(a.score.total) - Number(b.score.total) || (a.worker < b.worker ? -1 : 1))
+  const able = matching.map(({ worker }) => worker)
   const executions =
-    isLocal && matching.length === 0
-      ? { low: 1, typical: 1, high: 1 }
-      : executionBand(
-          turn,
-          job,
-          matching.map(({ worker }) => worker),
-          chunks.count
-        )
+    isLocal && able.length === 0 ? { low: 1, typical: 1, high: 1 } : executionBand(turn, job, able, chunks.count)
+  const price = priceBand(job, matching, chunks.count, executions, ceiling, isLocal)
+  const hasTime = waiting === undefined && source !== 'unknown'
+  const eta = hasTime ? plannedTime(state, job, able, chunks, executions, now) : undefined
   return {
     placed: waiting === undefined,
     chunks,
     chunk: { medianMs: workMs(job), p90Ms: p90Ms(job), source, earlierJobs: job.earlier?.jobs ?? 0 },
     workers: { connected: connected.length, matching: matching.length, slots },
-    sharedAddress: sharedAddressAmong(matching.map(({ worker }) => worker)),
+    sharedAddress: sharedAddressAmong(able),
     browserTabs: tabSupportOf(state, job, now),
     executions,
-    checker: checkerPlan(
-      turn,
-      job,
-      matching.map(({ worker }) => worker),
-      chunks.count
-    ),
-    price: priceBand(job, matching, chunks.count, executions, ceiling, isLocal),
-    ...(waiting !== undefined || source === 'unknown'
-      ? {}
-      : {
-          eta: plannedTime(
-            state,
-            job,
-            matching.map(({ worker }) => worker),
-            chunks,
-            executions,
-            now
-          )
-        }),
+    checker: checkerPlan(turn, job, able, chunks.count),
+    price,
+    ...(eta && { eta }),
+    ...fundsEnd(withdrawable(turn, job), parseByc(price.total.typical), chunks.count, eta),
     matching: workers,
     refused: evaluated
       .filter(({ why }) => why.length > 0)
@@ -196,6 +181,13 @@ export function planOf(state: CoordinatorState, job: Job, chunks: ChunkCount, no
           )
         })
   }
+}
+
+function fundsEnd(funds: bigint, cost: bigint, chunks: number, eta?: PlannedTime): Pick<JobPlan, 'fundsEnd'> {
+  if (cost <= funds) return {}
+  const share = Number(funds) / Number(cost)
+  const afterMs = eta && Math.round(eta.p50Ms * share)
+  return { fundsEnd: { funds: formatByc(funds), afterChunks: Math.floor(chunks * share), afterMs } }
 }
 
 /** Seeds the job's durations from earlier jobs of its app. */

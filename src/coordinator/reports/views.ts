@@ -31,6 +31,7 @@ import { appLabel } from '../job-app.ts'
 import { viewOpenJob } from './open-job.ts'
 import { hasPlausibleResults } from '../../model/checker-config.ts'
 import { overrideWarnings } from '../job-rules.ts'
+import { DAY_MS } from '../../model/units.ts'
 
 function engineName(choice: EngineChoice): string {
   return 'builtin' in choice ? choice.builtin : `${choice.block.manifest.name}@${choice.block.manifest.version}`
@@ -270,6 +271,16 @@ export function viewMachines(state: CoordinatorState, now: number): readonly Mac
       ...(worker?.rejection === undefined ? {} : { refusal: worker.rejection })
     }
   })
+}
+
+const LONG_GONE_MS = 30 * DAY_MS
+
+/** Such a worker is left out of lists. It keeps its earnings, and commands still find it. */
+export function isLongGone(
+  { connected, since = 0, own, dismissed, vouched, banned }: MachineView,
+  now: number
+): boolean {
+  return !connected && now - since > LONG_GONE_MS && !own && !dismissed && vouched !== true && !banned
 }
 
 /** A known worker that is offline. */

@@ -26,11 +26,13 @@ import {
   type Tone
 } from '../format.ts'
 import { type JobListResponse, useFilteredJobs, useJobColumns } from './jobs/jobs.tsx'
+import type { Finding } from '../../model/findings.ts'
 
 const RateChart = lazy(async () => ({ default: (await import('../parts/rate-chart.tsx')).RateChart }))
 
 /** Keeps the rest of the page visible. */
 const MAX_PROBLEMS = 5
+const STATUS_POLL_MS = 15_000
 
 /** Active and failed jobs are queried separately, since they may not be among the latest. */
 const OPEN = {
@@ -43,6 +45,7 @@ export function HomePage() {
   const open = useFilteredJobs(OPEN)
   const { jobs: live, machines: seen, rates } = useLiveState()
   const columns = useJobColumns()
+  const findings = useApiQuery<{ problems?: Finding[] }>('/v1/computing/status', STATUS_POLL_MS).data?.problems ?? []
   if (list.data === undefined) return list.error === null ? <LoadingIndicator /> : <FailureNotice error={list.error} />
   const jobs = list.data.data.map(job => live.get(job.id) ?? job)
   const listed = new Set(jobs.map(({ id }) => id))
@@ -50,7 +53,7 @@ export function HomePage() {
   const all = [...jobs, ...older]
   const machines = [...(seen?.values() ?? [])]
   const running = all.filter(job => isRunning(job) && stateOf(job) !== 'STALLED' && !isQueued(job))
-  const problems = problemsOf(all, machines)
+  const problems = [...findings.flatMap(problemOfCoordinator), ...problemsOf(all, machines)]
   return (
     <>
       <PageHead
@@ -173,6 +176,14 @@ const DAY_MS = 86_400_000
 /** Jobs and machines that need attention. */
 const problemsOf = (jobs: readonly ListedJob[], machines: readonly MachineView[]): readonly Problem[] =>
   [...jobs.map(problemOfJob), ...machines.map(problemOfMachine)].filter(it => it !== undefined)
+
+function problemOfCoordinator({ code, severity, text, remedy = '' }: Finding): readonly Problem[] {
+  // each of these machines has a row of its own
+  if (code === 'MACHINE_AWAY' || code === 'WORKER_BANNED') return []
+  const href = code === 'JOB_WAITING' ? '/jobs' : '/machines'
+  const [tone, state] = severity === 'broken' ? (['bad', 'Broken'] as const) : (['waiting', 'Warning'] as const)
+  return [{ href, tone, state, title: sentence(text), text: sentence(remedy) }]
+}
 
 function problemOfJob(job: ListedJob): Problem | undefined {
   const { id, name: title, run } = job

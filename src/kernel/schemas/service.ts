@@ -123,7 +123,17 @@ export const SERVICE_SCHEMAS = {
     id: text,
     userId: text,
     url: text,
-    events: list(oneOf('job.running', 'job.stalled', 'job.completed', 'job.failed', 'job.aborted')),
+    events: list(
+      oneOf(
+        'job.running',
+        'job.stalled',
+        'job.completed',
+        'job.failed',
+        'job.aborted',
+        'problem.began',
+        'problem.ended'
+      )
+    ),
     createdAt: number,
     lastError: optional(text),
     sealed: text
@@ -138,6 +148,7 @@ export const SERVICE_SCHEMAS = {
     nextAt: number
   }),
   'told-state': text,
+  'told-problems': list(text),
   'command-job': object({
     id: text,
     name: text,

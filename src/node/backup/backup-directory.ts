@@ -9,6 +9,7 @@ import { ignoreMissing } from '../../util/fallible.ts'
 import { tryParseJson } from '../../util/json.ts'
 import { copyTree, measureTree } from './copy-tree.ts'
 import type { BackupSnapshot } from './snapshots.ts'
+import { LAST_BACKUP_FILE } from '../../service/problems/problems.ts'
 
 // A backup is a data directory with a manifest.
 
@@ -51,7 +52,7 @@ export async function createWhole<T>(dir: string, fill: (partial: string) => Pro
 /** Copies a snapshot to `dir`, and removes the snapshot. Returns the backup's size in bytes. */
 export async function saveSnapshot(snapshot: BackupSnapshot, dir: string, signal: AbortSignal): Promise<number> {
   try {
-    return await createWhole(dir, async partial => {
+    const size = await createWhole(dir, async partial => {
       await copyTree(snapshot.dir, partial, signal)
       const { files, bytes } = await measureTree(partial)
       if (files !== snapshot.files)
@@ -63,6 +64,10 @@ export async function saveSnapshot(snapshot: BackupSnapshot, dir: string, signal
       await replaceFile(join(partial, MANIFEST_FILE), JSON.stringify(manifest, undefined, 2))
       return bytes
     })
+    const dataDir = dirname(dirname(snapshot.dir))
+    // the backup is whole, even if the coordinator's disk has no space for this
+    await replaceFile(join(dataDir, LAST_BACKUP_FILE), `${snapshot.takenAt}\n`).catch(() => undefined)
+    return size
   } finally {
     await removeTree(snapshot.dir)
   }

@@ -1,10 +1,8 @@
 import { describe, expect, it } from 'vitest'
-import { checkDirectory, checkOpenFiles } from '../../../src/cluster/doctor/machine-checks.ts'
+import { checkDirectory } from '../../../src/cluster/doctor/machine-checks.ts'
 import {
   checkAuctions,
-  checkClock,
   checkOwnerFile,
-  checkReachability,
   checkVersions,
   checkWorker,
   type SeenAuction
@@ -12,6 +10,7 @@ import {
 import { rulesOf } from '../../../src/worker/owner/settings.ts'
 import type { WorkerStatus } from '../../../src/worker/reports.ts'
 import { folder } from '../../support/folder.ts'
+import { checkClock, checkOpenFiles, checkReachability } from '../../../src/service/problems/checks.ts'
 
 const NOW = 10_000_000
 const HOUR = 3_600_000

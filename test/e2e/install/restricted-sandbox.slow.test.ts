@@ -1,5 +1,5 @@
 import { expect, it, onTestFinished } from 'vitest'
-import type { Finding } from '../../../src/cluster/doctor/machine-checks.ts'
+import type { Finding } from '../../../src/model/findings.ts'
 import { pathWithBubblewrap } from '../../support/bubblewrap.ts'
 import { UserMachines } from '../../support/user-machines.ts'
 

@@ -10,9 +10,10 @@ import { submitNoops } from '../../support/wasm.ts'
 import { LINE_BY_LINE } from '../../upgrade/copy-app.ts'
 import { cliOf, ROOT } from '../../upgrade/releases.ts'
 import { once } from 'node:events'
-import { createServer } from 'node:http'
+import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { MIB } from '../../../src/model/units.ts'
+import type { JobView } from '../../../src/model/job.ts'
 
 async function smallDisk(sizeMiB: number): Promise<string> {
   const dir = await folder({})
@@ -128,7 +129,7 @@ describe.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
       const coordinator = await startNode('coordinator', `${dir}/coordinator`, ['--allow-inner-sources'])
       onTestFinished(async () => await coordinator.stop('SIGKILL'))
       const api = await Api.of(coordinator.dataDir)
-      const cli = async (line: string) => await cliOf(ROOT, cwd)(`${line} --data ${coordinator.dataDir}`)
+      const cli = async (line: string) => (await cliOf(ROOT, cwd)(`${line} --data ${coordinator.dataDir}`)) as JobView
       return {
         api,
         cwd,
@@ -138,7 +139,7 @@ describe.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
         fill: async () => execFileSync('fallocate', ['-l', String((await freeBytes(dir)) - 100 * MIB), `${dir}/most`]),
         /** Returns the bytes that the app has counted. */
         waitOut: async (id: string): Promise<number> => {
-          await api.waitFor(id, job => job.reason?.code === 'COORDINATOR_FULL' || ended(job), 60_000)
+          await api.waitFor(id, (job: JobView) => job.reason?.code === 'COORDINATOR_FULL' || ended(job), 60_000)
           // long enough for several tries
           await sleep(5000)
           rmSync(`${dir}/most`)
@@ -155,15 +156,15 @@ describe.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
     it('delays a download, which does not start again', async () => {
       const { submit, fill, waitOut } = await start()
       let downloads = 0
-      const server = createServer(async (request, response) => {
+      const serve = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
         response.writeHead(200, { 'content-length': 60 * MIB })
-        if (request.method === 'HEAD') return void response.end()
         await new Promise(resolve => response.write(Buffer.alloc(30 * MIB), resolve))
         // a request for the size ends early
         if (request.socket.destroyed || response.destroyed) return
         if (++downloads === 1) await fill()
         response.end(Buffer.alloc(30 * MIB))
-      }).listen(0, '127.0.0.1')
+      }
+      const server = createServer((request, response) => void serve(request, response)).listen(0, '127.0.0.1')
       onTestFinished(() => void server.close())
       await once(server, 'listening')
       const id = await submit(`--input http://127.0.0.1:${(server.address() as AddressInfo).port}/zeros`)

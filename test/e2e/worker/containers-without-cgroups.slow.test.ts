@@ -1,6 +1,6 @@
 import { readFile, writeFile } from 'node:fs/promises'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
-import type { Finding } from '../../../src/cluster/doctor/machine-checks.ts'
+import type { Finding } from '../../../src/model/findings.ts'
 import { SAMPLED_LIMITS, SAMPLING_NOT_OPTED_IN } from '../../../src/runtime/containers/exposure.ts'
 import type { WorkerStatus } from '../../../src/worker/reports.ts'
 import { GPUS_NEED_ENGINE } from '../../../src/worker/withheld.ts'

@@ -69,7 +69,7 @@ describe('worker reports', () => {
     network.submit(simulatedJob(ID, { replicas: 1 }), 7)
     network.quiet(30_000)
     const access = { gauges: () => coordinatorGauges(network.coordinator, 0) } as CoordinatorAccess
-    const lines = (await coordinatorMetrics(access).metrics()).split('\n')
+    const lines = (await coordinatorMetrics({ coordinator: access }).metrics()).split('\n')
     for (const line of ['workers_connected 0', 'jobs_stalled{reason="NO_WORKERS"} 1', 'chunks_queued{user="local"} 7'])
       expect(lines).toContain(`nightshift_coordinator_${line}`)
   })

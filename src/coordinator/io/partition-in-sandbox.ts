@@ -1,0 +1,67 @@
+import { chunkFiles } from '../../data/blocks/task-files.ts'
+import { blobInputs } from '../../data/blocks/task-inputs.ts'
+import { bypassSource } from '../../data/sources/input-files.ts'
+import type { Block, ProgramEngine } from '../../model/block.ts'
+import type { FileRef } from '../../model/files.ts'
+import type { BlobRef } from '../../model/services.ts'
+import type { Job } from '../job-state.ts'
+import { CUTS } from '../tables.ts'
+import type { StepContent } from './content/job-locks.ts'
+import type { CoordinatorIo } from './coordinator-io.ts'
+import { lackedSpace } from './job-waits.ts'
+import { type EngineRun, runEngine } from './run-engine.ts'
+
+/** Cut points, which a program engine writes next to its chunks. */
+const CUTS_FILE = 'cuts.json'
+const MAX_CUTS_BYTES = 16 * 1024 * 1024
+
+export async function partitionInSandbox(
+  io: CoordinatorIo,
+  job: Job,
+  engine: Block | ProgramEngine,
+  content: StepContent,
+  { signal, warn }: Pick<EngineRun, 'signal' | 'warn'>
+): Promise<readonly BlobRef[]> {
+  const { id, user, spec } = job.record
+  const made: FileRef[] = []
+  let isStoring = false
+  const cut = async (): Promise<unknown> =>
+    await cutInSandbox(io, { engine, jobId: id, user, spec, signal, warn, keepsLog: true }, async file => {
+      // the partitioner's own files must not count as another program's
+      if (!isStoring) content.waitForSpace = await io.waits.spaceWaiter(id, signal)
+      isStoring = true
+      made.push({ path: file.path, ...(await content.put(file.data, { signal })) })
+    })
+  const cuts = await io.waits.withDiskSpace(id, signal, cut, outcome => !isStoring && lackedSpace(outcome))
+  await io.store.batch([cuts === undefined ? CUTS.delete(id) : CUTS.put(id, cuts)])
+  return chunkFiles(made).map(({ sha256, size }) => ({ sha256, size }))
+}
+
+/** Runs a partitioner. Returns a program engine's cut points for the assembler. */
+export async function cutInSandbox(
+  io: CoordinatorIo,
+  run: Omit<EngineRun, 'input' | 'collect'>,
+  onChunk: EngineRun['collect']
+): Promise<unknown> {
+  const { source } = run.spec
+  const files =
+    source.length === 0 && 'manifest' in run.engine
+      ? bypassSource().map(({ path, size }) => ({ path, size, content: new Uint8Array() }))
+      : await blobInputs(source, io.blobs)
+  let cuts: unknown
+  await runEngine(io, 'partitioner', {
+    ...run,
+    input: { directory: 'SOURCE_DIR', files },
+    collect: async file => {
+      if ('manifest' in run.engine || file.path !== CUTS_FILE) await onChunk(file)
+      else if (file.size <= MAX_CUTS_BYTES) cuts = await jsonOf(file.data)
+    }
+  })
+  return cuts
+}
+
+async function jsonOf(data: AsyncIterable<Uint8Array>): Promise<unknown> {
+  const parts: Uint8Array[] = []
+  for await (const part of data) parts.push(part)
+  return JSON.parse(Buffer.concat(parts).toString('utf8'))
+}
