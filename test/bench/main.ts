@@ -33,8 +33,9 @@ if (first === 'volunteers') await (await import('./volunteers.ts')).benchVolunte
 if (first === 'open') await (await import('./open-jobs.ts')).benchOpenJobs(rest)
 if (first === 'buckets') await (await import('./buckets.ts')).benchBuckets(rest)
 if (first === 'browser') await (await import('./browser.ts')).benchBrowser(rest)
+if (first === 'half-year') await (await import('./half-year/main.ts')).benchHalfYear(rest)
 if (first === 'churn') await (await import('./churn.ts')).benchChurn(rest)
-if (!['buckets', 'churn', 'native', 'map', 'python', 'transfer', 'view'].includes(first ?? '')) {
+if (!['buckets', 'churn', 'half-year', 'native', 'map', 'python', 'transfer', 'view'].includes(first ?? '')) {
   for (const [name, bench] of Object.entries(BENCHES)) {
     if (first === undefined || first === name || rest.includes(name)) printMeasurements(await bench())
   }
