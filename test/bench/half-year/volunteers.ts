@@ -77,7 +77,8 @@ export class Volunteers {
     this.#clock.now += ms
     for (const volunteer of awake) {
       volunteer.leftMs -= ms
-      for (const [key, run] of volunteer.runs) if ((run.leftMs -= ms) < TASK_MS / 100) this.#finish(volunteer, key, run.id)
+      for (const [key, run] of volunteer.runs)
+        if ((run.leftMs -= ms) < TASK_MS / 100) this.#finish(volunteer, key, run.id)
       this.#handle(volunteer, { kind: 'tick' })
     }
   }
