@@ -20,7 +20,13 @@ export async function withRuleDifferences(blobs: BlobStore, app: Block, images: 
   const [command, usual] = [head, ''].map(text => entryCommands(entrypoint, text)[0]?.join(' '))
   const hasOwnShell = command !== usual && command !== `/bin/${usual}`
   const image = images?.[app.hash]
-  const raw = image === undefined ? {} : rawSettingsOf(await read(image.config.sha256))
+  // the job's first run reports an unreadable image
+  const raw =
+    image === undefined
+      ? {}
+      : await read(image.config.sha256)
+          .then(rawSettingsOf)
+          .catch(() => ({}))
   const { env, workdir = APP_DIR, volumes, user } = settingsOf(raw)
   const movesStart = app.files.length === 1 && workdir !== APP_DIR
   const imageOverrides = [...overriddenDefaults(env, needs.min_cpu), ...(movesStart ? ['WORKDIR'] : [])]
