@@ -60,7 +60,8 @@ export class ReuseRules {
     if (chunk.state !== 'DECIDED' || value === undefined) return 'NO_RESULT'
     if (!hasResults(this.#earlier)) return 'NOT_KEPT'
     const needsCurrentRules = this.#job.needs.platform === 'docker' && this.#job.record.spec.app.imageOverrides
-    if (needsCurrentRules && chunk.attempts.some(ranUnderEarlierRules)) return 'APP_CHANGED'
+    if (needsCurrentRules && (this.#earlier.hasEarlierRules ?? chunk.attempts.some(ranUnderEarlierRules)))
+      return 'APP_CHANGED'
     const reused = chunk.reused ?? originOf(this.#earlier.id, chunk, app)
     const result = { value, reused, risk: hasUnverifiableResults(this.#earlier) ? CERTAIN : (chunk.risk ?? CERTAIN) }
     const wasRunHere = reused.by.some(run => run.worker === this.#state.self && run.value === value)
