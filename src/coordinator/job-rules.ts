@@ -12,22 +12,25 @@ export function ranUnderEarlierRules({ machineClass }: Attempt): boolean {
   return machineClass !== '' && machineClass?.includes('docker=') !== true
 }
 
-/** The job's app, as the coordinator runs it. */
-export function appUnderJobRules({ spec: { app }, hasEarlierRules }: JobRecord): Block {
+/** One of the job's apps, as the coordinator runs it. */
+export function appUnderJobRules(app: Block, { hasEarlierRules }: JobRecord): Block {
   if (hasEarlierRules !== true) return app
   const config = { ...app.manifest.platform_config, rules: EARLIER_RULES } as const
   return { ...app, manifest: { ...app.manifest, platform_config: config } }
 }
 
 /** Why a worker would run the job's app under other rules than the job has. */
-export function rulesObstacle({ spec: { app }, hasEarlierRules }: JobRecord, worker: WorkerView): readonly Reason[] {
+export function rulesObstacle({ spec, hasEarlierRules }: JobRecord, worker: WorkerView): readonly Reason[] {
   const needsUpgrade = (what: string) => [
     reason('PLATFORM_NOT_OFFERED', `${what}, which needs a newer Nightshift here`)
   ]
-  if (worker.offer?.followsRules === true || !hasShell(app.manifest.platform)) return []
-  if (app.manifest.platform_config.rules !== undefined) return needsUpgrade('the app sets platform_config.rules')
+  if (worker.offer?.followsRules === true) return []
+  // after an update, some chunks keep an earlier app
+  const apps = [spec, ...(spec.earlier ?? [])].map(({ app }) => app).filter(app => hasShell(app.manifest.platform))
+  if (apps.some(app => app.manifest.platform_config.rules !== undefined))
+    return needsUpgrade('the app sets platform_config.rules')
   if (hasEarlierRules === true) return worker.hasEarlierRules ? [] : needsUpgrade('the job keeps the rules of 0.5')
-  const wouldDiffer = worker.hasEarlierRules === true && app.imageOverrides !== undefined
+  const wouldDiffer = worker.hasEarlierRules === true && apps.some(app => app.imageOverrides !== undefined)
   return wouldDiffer ? needsUpgrade("the app's image or #! line decides how it runs") : []
 }
 

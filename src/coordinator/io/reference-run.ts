@@ -172,7 +172,7 @@ async function chunkTask(
   const spec = specOfApp(job.record.spec, job.chunks[index]?.app ?? 0)
   const input = job.chunks[index]?.input ?? { sha256: '', size: 0 }
   return {
-    block: appUnderJobRules(job.record),
+    block: appUnderJobRules(spec.app, job.record),
     input: { directory: 'TASK_DIR', files: await blobInputs([{ path: 'data.bin', ...input }], store) },
     output: 'TASK_RESULTS_DIR',
     env: chunkEnvironment({ ...job.record, spec }, index, input.sha256),

@@ -14,6 +14,7 @@ import { nodesOfEachTest } from '../../support/nodes-of-test.ts'
 import { Api } from '../../support/nodes.ts'
 import { settableClock } from '../../support/wrong-clock.ts'
 import { cliOf, ROOT } from '../../upgrade/releases.ts'
+import { barriers, hasBrowser, openBrowser, openPage, signIn } from '../../support/browser.ts'
 
 const PROMTOOL = join(ROOT, 'node_modules/.cache/nightshift/prometheus/usr/bin/promtool')
 const nodes = nodesOfEachTest()
@@ -67,6 +68,16 @@ it('shows a problem in status and doctor, and tells the webhooks that ask of its
   await start()
   await expect.poll(() => told.at(-1)).toEqual(['/problems', 'problem.ended', 'CERTIFICATE_ENDS'])
   expect(told).toHaveLength(2)
+})
+
+it.runIf(hasBrowser)('shows a problem on the home page of the dashboard', async () => {
+  const { node } = await labAtDay(25)
+  const browser = await openBrowser()
+  onTestFinished(async () => await browser.close())
+  const { page } = await openPage(browser)
+  await signIn(page, node.dataDir)
+  await page.getByRole('link', { name: /certificate/ }).waitFor()
+  expect(await barriers(page)).toEqual([])
 })
 
 it.runIf(existsSync(PROMTOOL)).each([
