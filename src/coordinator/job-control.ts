@@ -223,14 +223,15 @@ const OUTCOME = [
 ] as const
 
 function requireRetryable({ record }: Job): void {
-  const { id, state, failed, pausedAt } = record
+  const { id, state, verified, chunkCount, pausedAt } = record
   if (!jobEnded(state))
     throw new NightshiftError('NS_E_JOB_STATE', `only a job that has ended can be retried; ${id} is ${state}`, {
       remedy:
         pausedAt === undefined ? '"job update" changes the settings of a running job' : `nightshift job resume ${id}`
     })
   if (!jobFinal(record)) return
-  const why = state === 'COMPLETED' && failed === 0 ? 'has all of its results' : 'no longer has its input and results'
+  const why =
+    state === 'COMPLETED' && verified === chunkCount ? 'has all of its results' : 'no longer has its input and results'
   throw new NightshiftError('NS_E_JOB_STATE', `job ${id} cannot be retried: it is ${state}, and ${why}`, {
     remedy: 'submit a new job'
   })

@@ -366,6 +366,12 @@ export function takesChunks({ open }: JobRecord): boolean {
   return open !== undefined && open.isClosed !== true
 }
 
+/** Whether the job's other chunks are still worth running after one has failed. */
+export function survivesFailure(record: JobRecord): boolean {
+  const { allowPartial, until } = record.spec.config
+  return allowPartial || until !== undefined || takesChunks(record)
+}
+
 /** One way in which results differ, such as one column of the files with one extension. */
 export interface DifferenceKind {
   readonly glob: string

@@ -49,7 +49,7 @@ function append(turn: Turn, job: Job, chunk: Chunk, what: Pick<FeedEntry, 'kind'
   const position = record.events ?? 0
   record.events = position + 1
   const workers = (reused?.by ?? attemptsIn(chunk, 'VERIFIED', 'SETTLED')).map(({ worker }) => worker)
-  const checked = coverage === 'compared' || coverage === 'trusted' || undefined
+  const checked = coverage === 'compared' || workers.includes(turn.state.self) || undefined
   const entry = { ...what, chunk: index, epoch, app, key: input.key, workers, checked, bytes: record.open?.bytes }
   turn.write(FEED.put([record.id, position], entry))
   turn.saveJob(job)

@@ -40,7 +40,7 @@ export interface ResultEvent<File = FileRef> {
   readonly appHash: string
   /** peer ids of the workers that gave the result */
   readonly workers: readonly string[]
-  /** false if it was accepted on its worker's reputation alone */
+  /** a second run, the coordinator's own run or the app's checker has confirmed it */
   readonly checked: boolean
   readonly files: readonly File[]
   /** why it failed */

@@ -131,6 +131,21 @@ describe.runIf(canRun('minio'))('a job from bucket to bucket, on an own worker',
       .toEqual([])
   })
 
+  it('delivers the results of a job that is told to finish, and the others after a retry', async () => {
+    await rig.fill('early', 3)
+    const release = hold('early', 2)
+    const id = await rig.submit('early', 'finished', 'proxy', '--direct')
+    await done(id, 2)
+    await rig.cli('job', 'finish', id)
+    expect(await rig.ended(id)).toMatchObject({ state: 'COMPLETED', leftOut: { ranges: [[2, 2]] } })
+    const { 'out_2.bin': _, ...finished } = await rig.expected('early')
+    expect(await rig.objects('finished')).toMatchObject(finished)
+    release()
+    await rig.cli('job', 'retry', id, '--detach')
+    await completed(id)
+    await expect.poll(async () => await rig.objects('finished')).toEqual(await rig.expected('early'))
+  })
+
   it('passes tiny and empty objects through the coordinator', async () => {
     await rig.fill('tiny', 4, 100)
     await rig.replace('tiny', 1, Buffer.alloc(0))

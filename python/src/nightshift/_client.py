@@ -406,7 +406,7 @@ class ChunkOutcome:
     app_hash: str
     workers: list[str]
     checked: bool
-    """False if it was accepted on its worker's reputation alone."""
+    """A second run, the coordinator's own run or the app's checker has confirmed it."""
     files: list["ResultFile"]
     error: str | None
 

@@ -157,7 +157,8 @@ async function list(command: CommandOptions & { readonly limit: number; readonly
     ...(jobs.some(({ user }) => user !== jobs[0]?.user) ? { user: (job: JobView) => job.user } : {}),
     name: job => job.name,
     state: job => jobStatusText(job),
-    chunks: job => `${job.chunks.done}/${job.chunks.total}`,
+    chunks: ({ chunks, open }) =>
+      open?.isClosed === false ? `${chunks.done} so far` : `${chunks.done}/${chunks.total}`,
     priority: job => String(job.priority),
     cost: job => `${roundedAmount(job.cost)} BYC`,
     ...(command.size === true ? { size: (job: JobView) => formatBytes(job.bytes ?? 0) } : {}),

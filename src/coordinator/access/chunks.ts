@@ -161,7 +161,8 @@ export class ChunkWatch {
 async function allSteps(io: CoordinatorIo, { record, chunks }: Job): Promise<Uint8Array> {
   const steps = new Uint8Array(record.chunkCount)
   if (chunks.length > 0) for (const chunk of chunks) steps[chunk.index] = stepOf(io, record, chunk)
-  else if (record.state === 'COMPLETED' && record.failed === 0) steps.fill(CHUNK_STEPS.indexOf('done'))
+  else if (record.state === 'COMPLETED' && record.verified === record.chunkCount)
+    steps.fill(CHUNK_STEPS.indexOf('done'))
   else {
     await io.flushed()
     for await (const chunk of CHUNKS.values(io.store, record.id)) steps[chunk.index] = stepOf(io, record, chunk)

@@ -116,6 +116,10 @@ export async function countChunks(
   assumed: number | undefined,
   signal: AbortSignal
 ): Promise<ChunkCount & { readonly hashes?: readonly string[] }> {
+  if (startsEmpty(spec)) {
+    const why = 'an open job has no total: estimates are for one chunk, or as many as --chunks'
+    return { count: assumed ?? 1, inputBytes: 0, exact: false, why }
+  }
   if ('block' in spec.partitioner) {
     const bytes = totalSize(spec.source)
     const count = assumed ?? 1
@@ -192,6 +196,11 @@ export function countListed(
   return { count, inputBytes: Math.ceil(bytes / count), exact: false, why }
 }
 
+/** Any other job without input has one empty chunk. */
+function startsEmpty({ config, source, partitioner }: JobSpec): boolean {
+  return config.open === true && source.length === 0 && !isBuiltin(partitioner, 'params')
+}
+
 function checkCount(count: number): void {
   if (count > LIMITS.chunksPerJob)
     throw new NightshiftError('NS_E_TOO_LARGE', `the partitioner made more than ${LIMITS.chunksPerJob} chunks`, {
@@ -212,8 +221,7 @@ async function* jobChunks(
   content: StepContent,
   options: CutOptions
 ): AsyncGenerator<ChunkRef> {
-  const { source, partitioner } = job.record.spec
-  if (job.record.open !== undefined && source.length === 0 && !isBuiltin(partitioner, 'params')) return
+  if (startsEmpty(job.record.spec)) return
   const direct = io.storage.direct(job)
   if (direct !== undefined || isListed(job.record)) {
     if (isListed(job.record) && job.record.spec.reuse !== undefined) await direct?.input.hashAll(options.signal)

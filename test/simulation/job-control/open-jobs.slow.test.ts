@@ -70,6 +70,16 @@ describe('an open job', () => {
     expect(feedOf(net).filter(({ kind, checked }) => kind === 'accepted' && checked !== true)).toEqual([])
   })
 
+  it("checks a trusted worker's result only if it asks for it", () => {
+    const net = new SimulatedNetwork(6, { trusted: ['own'] })
+    net.addWorker('own', { taskMs: 1000, slots: 1 })
+    start(net, 0, { open: true })
+    add(net, 1)
+    add(net, 1, true)
+    net.run(60_000, ({ record }) => record.verified === 2)
+    expect(feedOf(net).map(({ checked }) => checked)).toEqual([undefined, true])
+  })
+
   it('refuses more chunks than it can hold, and gives high numbers to no worker of 0.6', () => {
     const net = pool(3, 1000, { isOfRelease6: true })
     net.quiet(1000)

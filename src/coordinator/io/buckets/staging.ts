@@ -146,21 +146,22 @@ export class Staging {
 
   /**
    * Refers to the delivered copies from now on, and deletes the staging keys; a later pass repeats that if it fails.
-   * The keys stay for a retry of failed chunks, which may rename the outputs.
+   * The keys stay for a retry of missing chunks, which may rename the outputs.
    */
   async release(copies: ReadonlyMap<string, StoredObject>, signal: AbortSignal): Promise<void> {
-    const { id, failed } = this.#record
+    const { id, verified, chunkCount } = this.#record
+    const isPartial = verified < chunkCount
     const { store } = this.#io
     const writes: Write[] = []
     for (const [sha256, { key, size = 0, version }] of copies) {
-      const staged = failed === 0 ? undefined : await STAGED.get(store, [id, sha256])
+      const staged = isPartial ? await STAGED.get(store, [id, sha256]) : undefined
       const delivered = { key, version }
       writes.push(STAGED.put([id, sha256], staged === undefined ? { ...delivered, size } : { ...staged, delivered }))
       signal.throwIfAborted()
       if (writes.length >= RECORDS_PER_WRITE) await store.batch(writes.splice(0))
     }
     await store.batch(writes)
-    if (failed > 0) return
+    if (isPartial) return
     await this.#retrying(signal, async ({ objects }) => await objects.removeDirectory(areaOf(id), signal)).catch(
       (error: unknown) => {
         signal.throwIfAborted()

@@ -7,7 +7,7 @@ import { presentWorkers } from './credit.ts'
 import { mayRun } from '../../scheduling/eligibility.ts'
 import { COALITION } from './hosts.ts'
 import { hostsAreMissing } from './missing-hosts.ts'
-import type { Chunk, AttemptContext, Job } from '../../job-state.ts'
+import { type Chunk, type AttemptContext, type Job, survivesFailure } from '../../job-state.ts'
 import { type CoordinatorState, RECONNECT_GRACE_MS, type WorkerView } from '../../state.ts'
 import type { Turn } from '../../turn.ts'
 import { attemptPolicy } from '../attempt-policy.ts'
@@ -90,7 +90,7 @@ export function areMostUnable(state: CoordinatorState, job: Job, chunk: Chunk): 
  * chunk of a broken app would run on a third of the hosts.
  */
 export function mayBeSabotage({ state, now }: Turn, job: Job, chunk: Chunk): boolean {
-  if (job.record.failed > 0 && !job.record.spec.config.allowPartial) return false
+  if (job.record.failed > 0 && !survivesFailure(job.record)) return false
   if (now < hostsBackAt(state, job)) return true
   const attempts = attemptsIn(chunk, 'FAILED')
   // a retryable failure says nothing about the chunk

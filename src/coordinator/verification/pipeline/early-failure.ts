@@ -1,5 +1,5 @@
 import { attemptsIn, hostOf } from '../../attempt.ts'
-import { type AttemptContext, chunksAt, type EarlyFailure, type Job } from '../../job-state.ts'
+import { type AttemptContext, chunksAt, type EarlyFailure, type Job, survivesFailure } from '../../job-state.ts'
 import { runningJobRemedy } from '../../remedies.ts'
 import { requeue } from '../../scheduling/attempts.ts'
 import { pendingChunks } from '../../scheduling/work-left.ts'
@@ -47,7 +47,7 @@ export function reviewEarlyFailure(turn: Turn, job: Job): void {
   if (early === undefined) return
   const isOver = hasResult(job) || early.spec !== record.spec
   // with partial results, one chunk that only forgers have tried can change the outcome
-  const isLost = !isOver && haveFirstFailed(job, early) && !record.spec.config.allowPartial
+  const isLost = !isOver && haveFirstFailed(job, early) && !survivesFailure(record)
   const isBusy = !isOver && pendingChunks(job) + job.active.size > 0
   if (isBusy && !(isLost && early.deferred.size >= MAX_DEFERRED)) return
   if (isOver) delete live.earlyFailure
@@ -67,7 +67,7 @@ export function earlyFailureWarning(job: Job): string | undefined {
   if (early.isCredible !== true && job.record.failed === 0) return undefined
   const [chunk = 0] = early.first
   const { code, text } = early.reason
-  const others = job.record.spec.config.allowPartial ? 'are retried last' : 'get one try each'
+  const others = survivesFailure(job.record) ? 'are retried last' : 'get one try each'
   return (
     `${EARLY_FAILURE_WARNING}, and none has succeeded; until one does, the others ${others}. ` +
     `${code}: ${text}; ${runningJobRemedy(job.record, chunk, code)}`

@@ -8,6 +8,7 @@ import { canRunReference } from '../local-checks.ts'
 import { isAdaptive } from '../policy.ts'
 import { auditSecretOf, isAuditedThoughTrusted } from '../../../verification/audit-draw.ts'
 import { hasOwnChecker } from './checker-verdicts.ts'
+import { mustBeChecked } from '../../result-feed.ts'
 
 /** Per job: one running and one waiting. Reference runs are serial, so 100 busy slots would outpace them. */
 const MAX_OPEN_OWN_AUDITS = 2
@@ -25,11 +26,13 @@ export function drawTrustedResult(turn: Turn, found: AttemptContext): void {
     !isAdaptive(job) ||
     hasOwnChecker(job) ||
     !isVerifiable(job) ||
-    !canRunReference(turn.state, job, chunkNumericClass(chunk)) ||
-    !isAuditedThoughTrusted(auditSecretOf(job.record.seed, idOf(found)), fromHex(attempt.commitment.hash)) ||
-    (turn.state.ownMachines.has(attempt.worker) && isOwnBacklogFull(turn.state, job))
+    !canRunReference(turn.state, job, chunkNumericClass(chunk))
   )
     return
+  const isDrawn =
+    isAuditedThoughTrusted(auditSecretOf(job.record.seed, idOf(found)), fromHex(attempt.commitment.hash)) &&
+    !(turn.state.ownMachines.has(attempt.worker) && isOwnBacklogFull(turn.state, job))
+  if (!isDrawn && !mustBeChecked(job, chunk, attempt.result?.files)) return
   attempt.commitment.auditBy = 'trusted'
   chunk.audit = 'trusted'
   job.record.checks.audits++
