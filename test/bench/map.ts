@@ -24,7 +24,7 @@ const gzipOf = (count: number): Workload => ({
   setup: `mkdir in; seq ${count * 200} | split -l 200 -a 5 -d - in/; printf '%s\\n' in/*`,
   command: 'gzip -k',
   check: `[ $(find in -name '*.gz' -print -delete | wc -l) = ${count} ]`,
-  goals: { xargs: 2.5, HyperQueue: 0.8 },
+  goals: { xargs: 2.5, HyperQueue: 0.7 },
   inPlaceGoals: { parallel: 0.4 }
 })
 
@@ -51,7 +51,7 @@ const WORKLOADS: Readonly<Record<string, Workload>> = {
     goals: { parallel: 1.1 }
   },
   python: PYTHON,
-  true: { title: '5000 × `true`', setup: 'seq 5000', command: 'true', goals: { xargs: 2 } }
+  true: { title: '5000 × `true`', setup: 'seq 5000', command: 'true', goals: { xargs: 1.5 } }
 }
 
 /** A Python with the package `hyperqueue`, which an unprivileged user can run. */

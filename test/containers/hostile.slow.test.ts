@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, statfsSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
+import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
 import { FULL } from '../support/full.ts'
 import { HAS_ENGINE, openRig, type Rig, CONTAINER_SKIP_REASON } from './support/engine.ts'
@@ -149,13 +149,17 @@ describe.skipIf(CONTAINER_SKIP_REASON !== undefined)('hostile apps', () => {
   })
 
   it('background processes are killed before results are read', async () => {
-    const busy = 'for i in $(seq 60); do while true; do :; done > /dev/null 2>&1 & done; echo x > /results/x'
+    const busy = 'for i in $(seq 60); do while true; do :; done > /dev/null 2>&1 & done; sleep 2; echo x > /results/x'
     // other test files run apps on this host at the same time
     const entrypoint = `${randomUUID()}.sh`
     const running: number[] = []
     const collect = (): Promise<void> => Promise.resolve(void running.push(shellsOf(entrypoint).length))
     const options = { entrypoint, bundle: { [entrypoint]: busy }, collect }
-    for (let run = 0; run < 2; run++) expect((await rig.run(image, busy, options)).outcome.ok).toBe(true)
+    for (let run = 0; run < 2; run++) {
+      const ended = rig.run(image, busy, options)
+      await vi.waitFor(() => expect(shellsOf(entrypoint).length).toBeGreaterThan(1), { timeout: 30_000 })
+      expect((await ended).outcome.ok).toBe(true)
+    }
     expect(running).toEqual([0, 0])
   })
 

@@ -36,9 +36,7 @@ describe.runIf(hasNetworks && process.arch === 'x64')('a lab whose volunteers ha
   it('gets what docs/lab.md shows', { timeout: TIMEOUT_MS }, async () => {
     const page = await readFile(join(ROOT, 'docs/lab.md'), 'utf8')
     await writeFile(machines.path('simulate.py'), /^```python\n(.*?)^```/ms.exec(page)?.[1] ?? '')
-    // The page shows the usual count. The coordinator may also run the new chunk alone, which needs no comparison.
-    const transcript = page.replace('checked: 12 of 12 chunks compared', 'checked: 1… of 12 chunks compared…')
-    const { printed } = await followTranscript(machines, transcript, {
+    const { printed } = await followTranscript(machines, page, {
       prompts: { lab: 'laptop' },
       placeholders: { INVITATION: 'nsinvite_\\w+', JOB: 'j-\\w+', RERUN: 'j-\\w+' }
     })

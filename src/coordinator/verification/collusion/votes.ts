@@ -148,14 +148,16 @@ function skippedFor(state: CoordinatorState, job: Job, chunk: Chunk, value: stri
   const peers = passed.map(({ peer }) => peer)
   if (resultsDiffer(chunk)) return agreeing.size > maxColluders(state, job, all) ? [] : peers
   const hosts = new Set(all.map(hostOf))
+  const hasHonestWitness = agreeing.size > COALITION * hosts.size
   const begunAt = Math.min(...voters.map(({ leasedAt }) => leasedAt))
   // hosts in lease backoff cannot be drawn, whatever they delivered
   const away = new Set(paused.map(hostOf))
   const delivering = [...hosts].filter(
     host => !away.has(host) && (job.live.deliveredAt.get(host) ?? -Infinity) >= begunAt
   )
-  const doHalfDeliver = 2 * delivering.length >= hosts.size && chunk.wasDrawnAmongFew !== true
-  return agreeing.size > COALITION * hosts.size || doHalfDeliver ? [] : peers
+  const mostHostsDeliver = 2 * delivering.length >= hosts.size && chunk.wasDrawnAmongFew !== true
+  if (hasHonestWitness || mostHostsDeliver) return []
+  return peers
 }
 
 /** True if a result needs more checks because hosts were skipped. */

@@ -94,6 +94,11 @@ async function requireTools(): Promise<void> {
   }
 }
 
+/** Most of apt's settings are absent, and only root can read its credentials. */
+function ignoreUnreadable(error: NodeJS.ErrnoException): void {
+  if (error.code !== 'ENOENT' && error.code !== 'EACCES') throw error
+}
+
 /** Copies the sources and their verified indexes. mmdebstrap's own update would fail on any unreachable source. */
 async function stageAptState(stage: string, lists: string, signal: AbortSignal): Promise<void> {
   const stagedLists = join(stage, 'var/lib/apt/lists')
@@ -101,9 +106,8 @@ async function stageAptState(stage: string, lists: string, signal: AbortSignal):
   for (const name of await readdir(lists))
     if (/Release(\.gpg)?$|_Packages(\.\w+)?$/.test(name))
       await cp(join(lists, name), join(stagedLists, name), { dereference: true })
-  // most are absent, and only root can read credentials
   for (const path of APT_SETTINGS)
-    await cp(path, join(stage, path), { recursive: true, dereference: true }).catch(() => undefined)
+    await cp(path, join(stage, path), { recursive: true, dereference: true }).catch(ignoreUnreadable)
   const settings = await runOrThrow('apt-config', ['dump', 'Acquire::http', 'Acquire::https'], {
     signal,
     what: "reading apt's settings"
