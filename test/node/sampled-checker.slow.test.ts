@@ -8,6 +8,8 @@ import { ended } from '../support/nodes.ts'
 import { pushPython } from '../support/push.ts'
 import { CONTAINERS, importPython } from '../containers/support/python.ts'
 import { NO_ENGINE } from '../../src/runtime/containers/container-executor.ts'
+import { folder } from '../support/folder.ts'
+import { nightshift } from '../support/command.ts'
 
 // The coordinator has no GPU, and does not trust the worker that has one. That treats it as its owner's, only
 // because other people's containers get a GPU through Docker or Podman alone.
@@ -88,3 +90,17 @@ it.each([{ sample: true }, { timeout: 0 }, { device_requirements: { gpus: 1 } },
   'refuses the settings %j',
   async config => await expect(push(config as object)).rejects.toThrow('NS_E_MANIFEST_INVALID')
 )
+
+it('app test gives the checker its own time limit', async () => {
+  const manifest = {
+    name: 'slow-check',
+    version: '1.0',
+    platform: 'host',
+    determinism: 'self-checked',
+    checker: 'check.sh',
+    checker_config: { timeout: 1 }
+  }
+  const dir = await folder({ 'manifest.json': manifest, 'app/main.sh': 'true', 'app/check.sh': 'sleep 20', input: '1' })
+  const { stdout } = await nightshift('app', 'test', dir, '--input', join(dir, 'input'), '--output', 'json')
+  expect(JSON.parse(stdout)).toMatchObject({ ok: false, error: { code: 'NS_E_NOT_DETERMINISTIC' } })
+})
