@@ -119,6 +119,31 @@ print(greeting.greet(), greeting.greet.__code__.co_filename, len(compiled))`
     expect(await stdoutOf(await read('greeting\n'))).toBe(`edited ${file} 1\n`)
   })
 
+  test('may import js and pyodide, as urllib3 does, and fail only when they use them', async () => {
+    vi.unstubAllEnvs()
+    const app = `
+try:
+    import js
+except ModuleNotFoundError:
+    print("hidden from the app")
+import requests
+print(requests.Request("GET", "http://host.invalid/", params={"a": "b c"}).prepare().url)
+try:
+    requests.get("http://host.invalid/")
+except Exception as error:
+    print("JavaScript" in str(error))`
+    writeFileSync(join(dir, 'greeter/app/main.py'), app)
+    const output = await stdoutOf(await read('requests==2.34.2\nurllib3==2.8.1\n'))
+    expect(output).toBe('hidden from the app\nhttp://host.invalid/?a=b+c\nTrue\n')
+  })
+
+  test("choose matplotlib's backend for files", async () => {
+    wheel(join(dir, 'index'), 'matplotlib', PURE)
+    writeFileSync(join(dir, 'greeter/app/main.py'), 'import os\nprint(os.environ.get("MPLBACKEND"))')
+    expect(await stdoutOf(await read('matplotlib\n'))).toBe('Agg\n')
+    expect(await stdoutOf(await read('greeting\n'))).toBe('None\n')
+  })
+
   test('may be listed with CR line ends', async () => {
     const { block } = await read('# old Mac\rgreeting \\\r== 1.0\r')
     expect(block.files.map(({ path }) => path)).toContain('python-packages/greeting/__init__.py')

@@ -149,11 +149,19 @@ function notFetched(requirements: string, error: PipError): NightshiftError {
       }
     )
   }
-  const why =
-    error.code === 'ENOENT' ? 'there is no python3 with pip here' : (output || error.message).trim().slice(-500)
+  const hasPython = error.code !== 'ENOENT'
+  // pip's last error has the cause, after a warning for each try
+  const why = hasPython
+    ? (output || error.message)
+        .split(/^ERROR: /m)
+        .at(-1)
+        ?.trim()
+        .slice(0, 1000)
+    : 'there is no python3'
   return new NightshiftError('NS_E_PACKAGES', `the packages of ${requirements} could not be fetched: ${why}`, {
     remedy:
-      "install python3 with pip and check that it can reach its index, and Pyodide's packages if they are needed " +
-      `(NIGHTSHIFT_PYODIDE_URL names a mirror); or put the packages into app/${PYTHON_PACKAGES_DIR} yourself`
+      (hasPython
+        ? `check that "python3 -m pip" can reach its index and Pyodide's packages (NIGHTSHIFT_PYODIDE_URL names a mirror)`
+        : 'install python3 with pip') + `; or put the packages into app/${PYTHON_PACKAGES_DIR} yourself`
   })
 }

@@ -34,10 +34,35 @@ PACKAGES_HINT = (
 )
 
 
-class Hidden(importlib.abc.MetaPathFinder):
-    def find_spec(self, name: str, path: object = None, target: object = None) -> None:
-        if name.partition(".")[0] in HIDDEN_MODULES:
-            raise ModuleNotFoundError(f"No module named {name!r}", name=name)
+class Unavailable(Exception):
+    """Stands in for each class and function of `pyodide`. It is an exception, so that `except` can name it."""
+
+    def __init__(self, *args: object, **options: object) -> None:
+        raise OSError(errno.ENOSYS, "This sandbox has no JavaScript and no network")
+
+
+class Hidden(importlib.abc.MetaPathFinder, importlib.abc.Loader):
+    """Wheels such as urllib3's import `js` and `pyodide` on any Emscripten, so they get inert stand-ins."""
+
+    packages_dir = "\0"
+
+    def find_spec(self, name: str, path: object = None, target: object = None) -> importlib.machinery.ModuleSpec | None:
+        top = name.partition(".")[0]
+        if top not in HIDDEN_MODULES:
+            return None
+        callers = (frame.f_code.co_filename for frame, _ in traceback.walk_stack(sys._getframe()))
+        if top in ("js", "pyodide") and any(file.startswith(self.packages_dir) for file in callers):
+            return importlib.machinery.ModuleSpec(name, self, is_package=top == "pyodide")
+        raise ModuleNotFoundError(f"No module named {name!r}", name=name)
+
+    def exec_module(self, module: types.ModuleType) -> None:
+        def attribute(name: str) -> type:
+            # `js` stays empty, since wheels test it for features
+            if module.__name__ == "js" or name.startswith("__"):
+                raise AttributeError(f"This sandbox has no JavaScript, and so no {module.__name__}.{name}")
+            return Unavailable
+
+        module.__getattr__ = attribute
 
 
 def hide_javascript() -> None:
@@ -187,6 +212,10 @@ def run(app_dir: str, packages_dir: str, bytecode: str, entry: str, environment:
         p for p in sys.path if p.startswith("/lib/")
     ]
     use_bytecode(os.path.join(app_dir, packages_dir, bytecode))
+    Hidden.packages_dir = os.path.join(app_dir, packages_dir, "")
+    if os.path.isdir(os.path.join(Hidden.packages_dir, "matplotlib")):
+        # Pyodide's build would draw on a web page
+        os.environ.setdefault("MPLBACKEND", "Agg")
     sys.stdout.reconfigure(encoding="utf-8", line_buffering=True)
     sys.stderr.reconfigure(encoding="utf-8", errors="backslashreplace", line_buffering=True)
     main = types.ModuleType("__main__")
