@@ -2,6 +2,7 @@ import { Box, Cpu, House, KeyRound, ListChecks, Plus, Users, Wallet } from 'luci
 import { type ComponentType, lazy, Suspense, useEffect } from 'react'
 import { Route, Switch, useRoute } from 'wouter'
 import type { UserView } from '../api/routes/accounts.ts'
+import type { PageStatus } from '../api/routes/page.ts'
 import { isSignedOut } from './connection.ts'
 import { refresh, useApiQuery } from './data.ts'
 import { useLiveUpdates, useLiveState } from './live.ts'
@@ -54,6 +55,8 @@ export function CoordinatorPages({ problem }: { problem: unknown }) {
 function SignedIn({ user }: { user: UserView }) {
   const [, job] = useRoute('/jobs/:id')
   useLiveUpdates('/v1/computing/live', job?.id)
+  const isAdmin = user.role === 'ROLE_ADMIN'
+  const page = useApiQuery<PageStatus>(isAdmin ? '/v1/auth/page' : undefined, 60_000)
   useEffect(() => {
     const waiting = setTimeout(() => {
       // A failed preload is retried when the page is opened.
@@ -63,7 +66,8 @@ function SignedIn({ user }: { user: UserView }) {
   }, [])
   return (
     <Shell
-      menu={user.role === 'ROLE_ADMIN' ? [...MENU, ...ADMIN_MENU] : MENU}
+      menu={isAdmin ? [...MENU, ...ADMIN_MENU] : MENU}
+      publicPage={page.data?.link}
       who={user.id === 'local' ? 'You' : user.displayName}
       line={useLiveState().line}
     >

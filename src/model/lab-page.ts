@@ -21,6 +21,10 @@ export interface PublicNames {
   readonly team?: string | undefined
 }
 
+export function publicNamesText({ publicName = '', team }: PublicNames): string {
+  return team === undefined ? publicName : `${publicName} (team ${team})`.trim()
+}
+
 export interface Rank {
   readonly name: string
   readonly hours: number

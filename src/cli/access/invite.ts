@@ -60,7 +60,7 @@ async function invite(command: InviteCommand): Promise<void> {
   if (output === 'json') return
   if (made.link === undefined) explainInvitation(made)
   else explainLink(made)
-  if (url === undefined) await warnIfUnreachable(made.invitation)
+  if (url === undefined) await warnIfUnreachable(made)
 }
 
 function explainInvitation(made: InvitationView): void {
@@ -103,7 +103,7 @@ async function coordinatorToInviteTo(command: InviteCommand): Promise<Nightshift
 }
 
 /** An invitation is for strangers, so addresses that work only in this network deserve a warning. */
-async function warnIfUnreachable(invitation: string): Promise<void> {
+async function warnIfUnreachable({ invitation, link }: InvitationView): Promise<void> {
   const [{ readInvitation }, { endpointOf, parseAddresses, scopeOf }] = await Promise.all([
     import('../../network/invitation.ts'),
     import('../../network/addresses.ts')
@@ -111,7 +111,8 @@ async function warnIfUnreachable(invitation: string): Promise<void> {
   const ips = parseAddresses(readInvitation(invitation).addresses).map(address => endpointOf(address)?.ip)
   if (ips.some(ip => ip === undefined || scopeOf(ip) === 'public')) return
   say(`It works only inside this network (${ips.join(', ')}). For others, forward the coordinator's port and add`)
-  say('--address HOST:PORT, or run the coordinator with --upnp or --peer RELAY.')
+  // a relay carries no tabs
+  say(`--address HOST:PORT, or run the coordinator with --upnp${link === undefined ? ' or --peer RELAY' : ''}.`)
 }
 
 async function list({ data, output }: CommandOptions): Promise<void> {

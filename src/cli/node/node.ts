@@ -2,6 +2,7 @@ import { type Command, InvalidArgumentError } from 'commander'
 import { findCoordinator } from '../../sdk/client/connect.ts'
 import type { MachineRecord, MachineView } from '../../coordinator/reports/views.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { publicNamesText } from '../../model/lab-page.ts'
 import { counted, shortPeer } from '../../model/labels.ts'
 import { verifySignature } from '../../protocol/signing.ts'
 import { checkEvidence, type Evidence, readEvidence } from '../../verification/evidence.ts'
@@ -96,13 +97,11 @@ async function list(command: CommandOptions & { readonly show?: readonly ColumnS
   const sets = command.show?.map((name): Columns<MachineView> => COLUMN_SETS[name])
   // the user's own machines are neither paid nor verified
   const usual = nodes.every(({ own }) => own) ? MACHINE_COLUMNS : { ...MACHINE_COLUMNS, ...RESULTS, ...EARNED }
-  const columns = sets === undefined ? usual : sets.reduce((all, set) => ({ ...all, ...set }), WORKER)
-  printRows(
-    command.output,
-    'nodes',
-    nodes,
-    nodes.some(({ outdated }) => outdated) ? { ...columns, version: versionText } : columns
-  )
+  printRows(command.output, 'nodes', nodes, {
+    ...(sets === undefined ? usual : sets.reduce((all, set) => ({ ...all, ...set }), WORKER)),
+    ...(nodes.some(({ outdated }) => outdated) && { version: versionText }),
+    ...(nodes.some(node => publicNamesText(node) !== '') && { 'public name': publicNamesText })
+  })
   if (nodes.some(({ trusted, needsAuditPerBatch }) => !trusted && needsAuditPerBatch)) say(OLD_VOLUNTEERS)
   if (sharedAddress !== undefined) say(`${sharedAddressText(sharedAddress)}; ${sharedAddressRemedy(sharedAddress)}`)
 }

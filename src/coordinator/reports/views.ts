@@ -1,3 +1,4 @@
+import type { PublicNames } from '../../model/lab-page.ts'
 import { uncheckedFilesOf } from '../../model/job-comparison.ts'
 import { requirementWarnings } from '../../model/device-requirements.ts'
 import { earlyFailureWarning } from '../verification/pipeline/early-failure.ts'
@@ -162,7 +163,7 @@ function ratePerSecond(job: Job, now: number): number {
   return Math.round((job.recentDone.length / Math.max(0.001, (now - first) / 1000)) * 10) / 10
 }
 
-export interface MachineView {
+export interface MachineView extends PublicNames {
   readonly peer: string
   /** chosen by its owner; empty if never reported */
   readonly name: string
@@ -238,6 +239,8 @@ export function viewMachines(state: CoordinatorState, now: number): readonly Mac
     return {
       peer,
       name: machine?.name ?? '',
+      publicName: machine?.publicName,
+      team: machine?.team,
       ...(since === undefined ? {} : { since }),
       connected: worker?.connected ?? false,
       platforms: worker?.offer?.platforms ?? [],

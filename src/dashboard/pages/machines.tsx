@@ -2,6 +2,7 @@ import { Button, Group, Menu, Stack, Text } from '@mantine/core'
 import { Cpu, Ellipsis } from 'lucide-react'
 import { Link } from 'wouter'
 import type { MachineRecord, MachineView } from '../../coordinator/reports/views.ts'
+import { publicNamesText } from '../../model/lab-page.ts'
 import { shortPeer } from '../../model/labels.ts'
 import { isNotFoundError } from '../connection.ts'
 import { useApiQuery, useMe } from '../data.ts'
@@ -45,10 +46,11 @@ const columnsFor = (isOwner: boolean): readonly Column<MachineView>[] => [
   { title: 'State', show: machine => <MachineState machine={machine} />, width: 140 },
   {
     title: 'Owner',
-    show: ({ own, operator }) => {
-      if (own) return isOwner ? 'yours' : 'the owner’s'
-      // The operator name is untrusted, and could be "yours".
-      return operator === '' ? 'third party' : `third party: ${operator}`
+    show: machine => {
+      if (machine.own) return isOwner ? 'yours' : 'the owner’s'
+      // These names are untrusted, and could be "yours".
+      const name = publicNamesText(machine) || machine.operator
+      return name === '' ? 'third party' : `third party: ${name}`
     },
     isExtra: true
   },
@@ -249,6 +251,7 @@ export function MachinePage({ peer }: { peer: string }) {
               <Panel title="Resources">
                 <Facts
                   facts={{
+                    ...(publicNamesText(machine) === '' ? {} : { 'Public name': publicNamesText(machine) }),
                     Version: versionText(machine) || 'not known',
                     CPU: `${machine.cpuModel || 'not known'}, ${countOf(machine.cores, 'core')}`,
                     Memory: memory(machine.memoryMiB),

@@ -12,7 +12,7 @@ import {
   useMantineColorScheme
 } from '@mantine/core'
 import { useDisclosure } from '@mantine/hooks'
-import { type LucideIcon, LogOut, MoonStar, Sun } from 'lucide-react'
+import { Globe, type LucideIcon, LogOut, MoonStar, Sun } from 'lucide-react'
 import { type ReactNode, useEffect } from 'react'
 import { Link, useLocation } from 'wouter'
 import iconUrl from '../icon.svg'
@@ -29,13 +29,15 @@ export interface MenuEntry {
 
 interface ShellProps {
   readonly menu: readonly MenuEntry[]
+  /** the lab's public page, while it is open */
+  readonly publicPage?: string | undefined
   readonly who: string
   readonly line: keyof typeof CONNECTION_LABELS
   readonly children: ReactNode
 }
 
 /** The layout around every page: navigation, current user and connection status. */
-export function Shell({ menu, who, line, children }: ShellProps) {
+export function Shell({ menu, publicPage, who, line, children }: ShellProps) {
   const [isOpen, { toggle, close }] = useDisclosure()
   const [location] = useLocation()
   useEffect(close, [location])
@@ -71,6 +73,12 @@ export function Shell({ menu, who, line, children }: ShellProps) {
               {entry.name}
             </Link>
           ))}
+          {publicPage !== undefined && (
+            <a href={publicPage} target="_blank" rel="noreferrer" className="nav-link">
+              <Globe size={17} aria-hidden />
+              Public page
+            </a>
+          )}
         </Stack>
         <Text size="xs" c="dimmed" px={10} role="status" className="line" data-line={line}>
           {CONNECTION_LABELS[line]}
