@@ -162,6 +162,8 @@ const fields = {
   uploadMbit: Megabits,
   /** read inputs from buckets and write results to them, with requests that the coordinator has signed */
   buckets: Type.Boolean(),
+  /** run the jobs of a coordinator's members too, such as volunteers who spend their earnings; default true */
+  memberJobs: Type.Boolean(),
   /** disk quota for content, images and results; no task fits in less than the minimum */
   diskGib: Type.Number({ minimum: 0.1, maximum: 1_000_000 }),
   /** GPUs are lent never, while the machine is idle, or always */
@@ -225,6 +227,7 @@ const DESKTOP: OwnerRules = {
   onBattery: 'pause',
   keepAwake: true,
   buckets: true,
+  memberJobs: true,
   schedule: null,
   traffic: null,
   downloadMbit: null,

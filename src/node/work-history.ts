@@ -19,6 +19,7 @@ const JobOfWorkSchema = Type.Object({
   job: Type.String(),
   app: Type.String(),
   description: Type.Optional(Type.String()),
+  isOfMember: Type.Optional(Type.Boolean()),
   /** tasks that ended here, and those of them that gave no result */
   tasks: Type.Number(),
   failed: Type.Number(),
@@ -78,6 +79,7 @@ export class WorkHistory {
       job: id.jobId,
       app,
       ...(description === '' ? {} : { description }),
+      ...(task.member === undefined ? {} : { isOfMember: true }),
       tasks: tasks + 1,
       failed: result.ok ? failed : failed + 1,
       runMs: runMs + result.usage.wallMs,

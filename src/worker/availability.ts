@@ -9,7 +9,14 @@ import { resumeAfterRejection, rejectCoordinator } from './coordinator-session.t
 import { countLoss } from './billing/credit.ts'
 import { isNearlyFull, LOW_DISK_FRACTION } from './eligibility.ts'
 import { type Allowance, allowanceOf, type OwnerCommand, unlimited, withCommand } from './owner/allowance.ts'
-import { appDenied, coordinatorDenied, drainingReason, hasFullDisk, runShareOf } from './owner/restrictions.ts'
+import {
+  appDenied,
+  coordinatorDenied,
+  drainingReason,
+  hasFullDisk,
+  memberDenied,
+  runShareOf
+} from './owner/restrictions.ts'
 import type { Machine, OwnerUpdate, WorkerState, WorkerTurn } from './state.ts'
 
 /** The owner's manual override. */
@@ -178,8 +185,10 @@ function applyCoordinatorLists(turn: WorkerTurn): void {
     else if (why === undefined && view.rejection?.code === 'OWNER_DENIES') resumeAfterRejection(turn, view)
   }
   // also covers disconnected coordinators and newly denied apps
-  const whyNot = ({ coordinator, app }: LeasedTask): Reason | undefined =>
-    coordinatorDenied(turn.state, coordinator) ?? (app === undefined ? undefined : appDenied(turn.state, app))
+  const whyNot = ({ coordinator, app, member }: LeasedTask): Reason | undefined =>
+    coordinatorDenied(turn.state, coordinator) ??
+    memberDenied(turn.state, member) ??
+    (app === undefined ? undefined : appDenied(turn.state, app))
   declineQueued(turn, whyNot)
   withdrawWaiting(turn, whyNot)
 }

@@ -12,6 +12,8 @@ export interface CurrentJob {
   readonly app: string
   /** of the app */
   readonly description?: string
+  /** a member of the coordinator has submitted it, and not its owner */
+  readonly isOfMember?: true
   /** chunks of the whole job; absent until the coordinator has reported them, which earlier releases never do */
   readonly progress?: { readonly done: number; readonly total: number }
 }
@@ -26,15 +28,15 @@ export function noteProgress(view: CoordinatorView, { progress }: HeartbeatAck, 
 
 /** In a stable order, so that a page does not rearrange them. */
 export function currentJobs({ attempts, auctions, coordinators }: WorkerState, now: number): readonly CurrentJob[] {
-  const jobs = new Map<string, readonly [coordinator: string, job: string]>()
-  for (const { coordinator, id } of attempts.unfinished.values())
-    jobs.set(`${coordinator}/${id.jobId}`, [coordinator, id.jobId])
+  const jobs = new Map<string, readonly [coordinator: string, job: string, member: string | undefined]>()
+  for (const { coordinator, id, member } of attempts.unfinished.values())
+    jobs.set(`${coordinator}/${id.jobId}`, [coordinator, id.jobId, member])
   for (const { peer, progress = [], bids } of coordinators.values())
     for (const [job, { at }] of progress)
-      if (now - at < LINGER_MS && bids.has(job)) jobs.set(`${peer}/${job}`, [peer, job])
+      if (now - at < LINGER_MS && bids.has(job)) jobs.set(`${peer}/${job}`, [peer, job, bids.get(job)?.announce.member])
   return [...jobs]
     .sort(([a], [b]) => (a < b ? -1 : 1))
-    .map(([key, [coordinator, job]]) => {
+    .map(([key, [coordinator, job, member]]) => {
       const view = coordinators.get(coordinator)
       const [auction, announce] = [auctions.get(key), view?.bids.get(job)?.announce]
       const description = auction?.description ?? descriptionLine(announce?.appDescription)
@@ -44,6 +46,7 @@ export function currentJobs({ attempts, auctions, coordinators }: WorkerState, n
         job,
         app: auction?.app ?? announce?.appName ?? '',
         ...(description === '' ? {} : { description }),
+        ...(member === undefined ? {} : { isOfMember: true }),
         ...(total === 0 ? {} : { progress: { done, total } })
       }
     })

@@ -8,7 +8,7 @@ import type { Announce } from '../protocol/control.ts'
 import type { AnnouncedRequirements } from './attempts.ts'
 import { browserObstacle } from './browser-limits.ts'
 import { coordinatorPolicy } from './coordinator-policy.ts'
-import { appDenied, imageDenied, runShareOf, whyNoNewWork } from './owner/restrictions.ts'
+import { appDenied, imageDenied, memberDenied, runShareOf, whyNoNewWork } from './owner/restrictions.ts'
 import type { WorkerState } from './state.ts'
 import { explainWithheld, whyNoContainerGpus, whyNoContainers, whyNoGpus } from './withheld.ts'
 import { pick } from '../util/pick.ts'
@@ -19,6 +19,7 @@ export function whyIneligible(state: WorkerState, peer: string, announce: Announ
   const ofMember = announce.member !== undefined || announce.isMembersContainer === true
   return (
     appDenied(state, announce.appName) ??
+    memberDenied(state, announce.member) ??
     // checked early, so that untrusted peers and members cannot probe for installed programs
     (needs.programs.length + needs.pythonModules.length > 0 ? programsRefused(state, peer, ofMember) : undefined) ??
     ownerOnlyRefusal(state, peer, needs.platform, ofMember) ??

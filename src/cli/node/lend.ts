@@ -81,6 +81,8 @@ async function lend(given: string | undefined, command: LendCommand): Promise<vo
     '  nightshift status                  what runs, your limits and your earnings',
     '  nightshift open --worker           the same, in your browser',
     '  nightshift config list             your limits; "nightshift node pause 2h" pauses',
+    status.rules?.memberJobs === true &&
+      "  nightshift config set memberJobs false    only the labs' own jobs; now other volunteers' may run too",
     accepted?.spending === true && '  nightshift login INVITATION        spend your earnings there',
     '  nightshift service install worker  go on after a reboot',
     '  nightshift down                    stop; "nightshift lend" starts again'

@@ -136,10 +136,11 @@ export function workerLines(status: WorkerStatus, now: number): string[] {
     `  running: ${running.length === 0 ? 'nothing' : counted(running.length, 'task')}` +
       (status.queued > 0 ? `, ${status.queued} more wait` : '')
   )
+  const ofMembers = new Set(status.jobs?.filter(({ isOfMember }) => isOfMember).map(({ job }) => job))
   for (const task of running.slice(0, MAX_LISTED_TASKS))
     lines.push(
       `    ${task.job} chunk ${task.chunk}, for ${formatDuration(task.runningMs)}, ` +
-        `from ${coordinatorLabel(task.coordinator, status.coordinatorNames?.[task.coordinator])}`
+        `from ${ofMembers.has(task.job) ? 'a member of ' : ''}${coordinatorLabel(task.coordinator, status.coordinatorNames?.[task.coordinator])}`
     )
   if (running.length > MAX_LISTED_TASKS) lines.push(`    and ${running.length - MAX_LISTED_TASKS} more`)
   lines.push(

@@ -64,6 +64,11 @@ export function appDenied({ owner }: WorkerState, name: string): Reason | undefi
   return denied(owner.rules?.apps, name, 'app')
 }
 
+export function memberDenied({ owner }: WorkerState, member: string | undefined): Reason | undefined {
+  if (member === undefined || owner.rules?.memberJobs !== false) return undefined
+  return reason('OWNER_DENIES', "the owner of this machine allows only the jobs of the coordinator's owner")
+}
+
 /** An image name without a registry means docker.io, as everywhere. */
 export function imageDenied({ owner, config }: WorkerState, image: string): Reason | undefined {
   const byFlag = config.images && nameRefusal(image, config.images)

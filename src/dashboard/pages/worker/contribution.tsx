@@ -3,7 +3,7 @@ import type { CurrentJob } from '../../../worker/current-work.ts'
 import type { WorkerStatus } from '../../../worker/reports.ts'
 import { useApiQuery } from '../../data.ts'
 import { byc, count, countOf, duration, shortId, since } from '../../format.ts'
-import { donated, labName } from './wording.ts'
+import { donated, labName, submitterName } from './wording.ts'
 
 const MAX_WINDOWS = 48
 const LIST = new Intl.ListFormat('en')
@@ -18,10 +18,10 @@ export function Contribution({ status }: { status: WorkerStatus }) {
     <section className="night" aria-labelledby="headline">
       <div className="night-head">
         <div>
-          <h2 id="headline">{headline(status)}</h2>
+          <h2 id="headline">{headline(status, commands)}</h2>
           <p className="numbers">
             {jobs.length + running.length === 0 && last !== undefined
-              ? `Last: ${last.app || 'a job'} for ${labName(status, last.coordinator)}, ${since(last.lastAt)}.`
+              ? `Last: ${last.app || 'a job'} for ${submitterName(status, last)}, ${since(last.lastAt)}.`
               : slotsText(status)}
           </p>
         </div>
@@ -76,17 +76,17 @@ export function Contribution({ status }: { status: WorkerStatus }) {
 type JobKey = Pick<CurrentJob, 'coordinator' | 'job'>
 const isSameJob = (a: JobKey, b: JobKey): boolean => a.coordinator === b.coordinator && a.job === b.job
 
-function headline(status: WorkerStatus): string {
-  const { state, jobs = [], running, coordinators } = status
-  const labs = (peers: readonly string[]): string => {
-    const names = [...new Set(peers)].map(peer => labName(status, peer))
+function headline(status: WorkerStatus, commands: WorkerStatus['running']): string {
+  const { state, jobs = [], coordinators } = status
+  const labs = (all: readonly string[]): string => {
+    const names = [...new Set(all)]
     return names.length > 3 ? countOf(names.length, 'lab') : LIST.format(names)
   }
   if (state === 'suspended') return 'Resting'
-  const served = [...jobs, ...running].map(({ coordinator }) => coordinator)
+  const served = [...jobs, ...commands].map(job => submitterName(status, job))
   if (served.length > 0) return `Computing for ${labs(served)}`
   if (state === 'finishing' || state === 'draining') return 'Taking no new work'
-  const admitted = coordinators.filter(view => view.admitted).map(({ peer }) => peer)
+  const admitted = coordinators.filter(view => view.admitted).map(({ peer }) => labName(status, peer))
   return admitted.length === 0 ? 'Not connected to a lab' : `Ready for ${labs(admitted)}`
 }
 
@@ -119,7 +119,7 @@ function Job({ job, status, before }: { job: CurrentJob; status: WorkerStatus; b
       <h3>
         <bdi>{name}</bdi>{' '}
         <small>
-          for <bdi>{labName(status, job.coordinator)}</bdi>
+          for <bdi>{submitterName(status, job)}</bdi>
         </small>
       </h3>
       {job.description !== undefined && <p className="purpose">{job.description}</p>}

@@ -5,7 +5,7 @@ import { count, duration, moment, shortId } from '../../format.ts'
 import { DataTable } from '../../parts/data-table.tsx'
 import { Panel } from '../../parts/shell.tsx'
 import { MutedText, QueryView } from '../../parts/states.tsx'
-import { labName } from './wording.ts'
+import { submitterName } from './wording.ts'
 
 /** The latest jobs of which this machine ran chunks. */
 export function WorkHistoryPanel({ status }: { status: WorkerStatus }) {
@@ -31,7 +31,7 @@ export function WorkHistoryPanel({ status }: { status: WorkerStatus }) {
                     </div>
                   )
                 },
-                { title: 'For', isExtra: true, show: ({ coordinator }) => labName(status, coordinator) },
+                { title: 'For', isExtra: true, show: job => submitterName(status, job) },
                 { title: 'Job', isExtra: true, show: ({ job }) => <span className="moment">{shortId(job)}</span> },
                 { title: 'Chunks', isNumber: true, show: ({ tasks }) => count(tasks) },
                 { title: 'Without result', isNumber: true, isExtra: true, show: ({ failed }) => count(failed) },

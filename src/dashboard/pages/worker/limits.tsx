@@ -144,6 +144,11 @@ function Limits({ rules, save }: LimitsProps) {
               value={now.apps.deny}
               onChange={deny => change({ apps: { ...now.apps, deny } })}
             />
+            <Switch
+              label="Run only the labs' own jobs, and none of their members'"
+              checked={!now.memberJobs}
+              onChange={event => change({ memberJobs: !event.currentTarget.checked })}
+            />
           </Stack>
         </Panel>
       </div>

@@ -9,6 +9,11 @@ export function labName({ coordinatorNames: names = {} }: WorkerStatus, peer: st
   return isUnique ? name : coordinatorLabel(peer, name)
 }
 
+/** Whose job it is. */
+export function submitterName(status: WorkerStatus, job: { coordinator: string; isOfMember?: boolean }): string {
+  return `${job.isOfMember === true ? 'a member of ' : ''}${labName(status, job.coordinator)}`
+}
+
 /** Run time in hours, however many days they add up to. */
 export function donated(ms: number): string {
   if (ms < 60_000) return countOf(Math.round(ms / 1000), 'second')
