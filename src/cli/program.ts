@@ -53,6 +53,8 @@ const COMMANDS: Readonly<Record<string, readonly [description: string, load: () 
   auth: ['show who you are logged in as, or log in', async () => await import('./access/login.ts')],
   login: ['log in to a remote coordinator', async () => await import('./access/login.ts')],
   logout: ['remove the stored login', async () => await import('./access/login.ts')],
+  bundle: ['pack Nightshift with its Node, for machines that have neither', async () => await import('./bundle.ts')],
+  uninstall: ["remove a volunteer's installation, key and earnings", async () => await import('./uninstall.ts')],
   version: ['print the version', async () => await import('./version.ts')]
 }
 

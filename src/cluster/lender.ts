@@ -1,17 +1,19 @@
 import { ensurePrivateDirectory } from '../fs/private-directory.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { coordinatorLabel } from '../model/invitation.ts'
+import { isNewer } from '../model/versions.ts'
 import { type Borrower, forgetLending, hasSameNames, type Lending, readLending, writeLending } from '../node/lending.ts'
 import { readOwnCluster } from '../node/own-cluster.ts'
 import { ApiClient } from '../sdk/client/api-client.ts'
 import type { ServedWorkerStatus } from '../api/worker.ts'
 import { dataDirectory } from '../util/paths.ts'
+import { VERSION } from '../util/program-files.ts'
 import { runningNode, startBackgroundNode, stopBackgroundNode } from './node-process.ts'
 import { managerOf, removeService, startService } from './service/service-node.ts'
 
 // The worker of `nightshift lend` is this machine's ordinary one, so that status, config, pause, wallet and service
 // apply to it. An idle one is restarted for a change, and so takes the caller's proxy and frees its caches. A busy one
-// applies the change while it runs.
+// applies the change while it runs, unless it is of an earlier release than this program.
 
 const MIN_ID_SUFFIX_CHARS = 4
 
@@ -19,6 +21,11 @@ const MIN_ID_SUFFIX_CHARS = 4
 export async function runningWorkerStatus(): Promise<ServedWorkerStatus | undefined> {
   const endpoint = await runningNode('worker', dataDirectory('worker'))
   return endpoint && (await new ApiClient(endpoint, 'worker').get<ServedWorkerStatus>('/v1/computing/status'))
+}
+
+/** Whether a worker has kept running through an upgrade. */
+export function isOutdated(status: ServedWorkerStatus | undefined): boolean {
+  return status !== undefined && isNewer(VERSION, status.version)
 }
 
 /** @throws NS_E_INVITATION if this machine's worker has another use */
@@ -43,18 +50,18 @@ export async function requireFreeWorker(): Promise<void> {
  * @returns whether running tasks kept the worker from being restarted or stopped
  */
 export async function applyLending(lending: Lending, { start = true, freesDisk = false } = {}): Promise<boolean> {
-  if (await reload(lending)) return true
+  if (await reload(lending, start)) return true
   await restartWith(lending, start, freesDisk)
   return false
 }
 
 /** Returns whether that is enough. An idle worker reloads only to withdraw its names from a lab that it leaves. */
-async function reload(lending: Lending): Promise<boolean> {
+async function reload(lending: Lending, upgrades: boolean): Promise<boolean> {
   const dataDir = dataDirectory('worker')
   const [endpoint, status] = [await runningNode('worker', dataDir), await runningWorkerStatus()]
   if (endpoint === undefined || status?.lentTo === undefined) return false
   const before = await readLending(dataDir)
-  if (before === undefined || !hasSameNames(before, lending)) return false
+  if (before === undefined || (upgrades && isOutdated(status)) || !hasSameNames(before, lending)) return false
   const isBusy = status.running.length + status.queued > 0
   const isLeaving = lending.coordinators.length < before.coordinators.length
   if (!isBusy && !(isLeaving && (before.publicName ?? before.team) !== undefined)) return false
@@ -79,7 +86,8 @@ export async function cleanUpLending(dataDir: string): Promise<void> {
 
 async function restartWith(lending: Lending, start: boolean, freesDisk: boolean): Promise<void> {
   const dataDir = dataDirectory('worker')
-  const isLending = (await runningWorkerStatus())?.lentTo !== undefined
+  const status = await runningWorkerStatus()
+  const isLending = status?.lentTo !== undefined
   const manager = await managerOf('worker', dataDir)
   if (lending.coordinators.length === 0) {
     // The service goes first: without the file it would start a worker that accepts any coordinator.
@@ -89,7 +97,8 @@ async function restartWith(lending: Lending, start: boolean, freesDisk: boolean)
     return await forgetLending(dataDir)
   }
   await ensurePrivateDirectory(dataDir)
-  if (isLending && JSON.stringify(await readLending(dataDir)) === JSON.stringify(lending)) return
+  const isSame = isLending && JSON.stringify(await readLending(dataDir)) === JSON.stringify(lending)
+  if (isSame && !isOutdated(status)) return
   if (isLending && manager === undefined) await stopBackgroundNode('worker', dataDir)
   if (isLending && freesDisk) await manager?.stop('worker')
   if (freesDisk) await freeDisk(dataDir)

@@ -61,6 +61,7 @@ import { releaseOldestResults } from './kept-results.ts'
 import { jobTimeoutRemedy } from './remedies.ts'
 import { adoptResults } from './reuse/adopt.ts'
 import { assignGuests } from './verification/collusion/guest-classes.ts'
+import { tellRestrictions } from './verification/restrictions.ts'
 import { pardon } from './verification/pardon.ts'
 import { withdrawDistrustedResults } from './verification/distrust.ts'
 import { onJobWaits } from './passing-faults.ts'
@@ -215,6 +216,11 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       break
     case 'dismiss':
       dismiss(turn, event)
+      tellRestrictions(turn, event.peer)
+      break
+    case 'bundle':
+      state.bundle = event.bundle
+      for (const peer of state.workers.keys()) tellRestrictions(turn, peer)
       break
     case 'vouch':
       setVouched(turn, event.peer, event.isVouched)

@@ -1,3 +1,4 @@
+import type { BundleOffer } from '../model/bundle.ts'
 import type { EntryPosition } from '../ledger/journal-entry.ts'
 import type { MachineTools } from '../model/machine-tools.ts'
 import type { Verdict } from '../model/block.ts'
@@ -95,6 +96,8 @@ export type CoordinatorEvent =
   | { readonly kind: 'vouch'; readonly peer: string; readonly isVouched: boolean }
   /** the operator stops or resumes scheduling on a worker; `immediately` recalls its leases */
   | { readonly kind: 'dismiss'; readonly peer: string; readonly isDismissed: boolean; readonly immediately?: boolean }
+  /** what the public page offers to volunteers from now on */
+  | { readonly kind: 'bundle'; readonly bundle: BundleOffer | undefined }
   | { readonly kind: 'pardon'; readonly peer: string }
   /** programs installed on this machine, for apps that need them */
   | { readonly kind: 'tools'; readonly tools: MachineTools }

@@ -16,13 +16,13 @@ const DEVICE = /^\/dev\/(pts\/)?[^/]+$/
  */
 export async function replaceFile(
   path: string,
-  data: string | Uint8Array,
+  data: string | Uint8Array | AsyncIterable<Uint8Array>,
   { mode = 0o600 }: { readonly mode?: number } = {}
 ): Promise<void> {
   const tempPath = `${path}.new`
   const file = await openNew(tempPath, mode)
   try {
-    await file.writeFile(data)
+    await writeFile(file, data)
     await file.sync()
   } finally {
     await file.close()

@@ -28,6 +28,25 @@ export function figure(value: string, label: string): HTMLElement {
   return element('div', element('dt', label), element('dd', value))
 }
 
+/** A list item with a bar. Where `max` is 0, the bar is empty. */
+export function progressItem(title: HTMLElement, amount: string, value: number, max: number): HTMLElement {
+  const bar = Object.assign(element('progress'), { max: Math.max(1, max), value })
+  bar.setAttribute('aria-label', title.textContent)
+  return element('li', element('p', title, element('span', amount)), bar)
+}
+
+/** Fills a figure that has an image and a caption, or hides it. */
+export function setPicture(id: string, url: string | undefined, caption: string): void {
+  const [image, label] = byId(id).children as unknown as [HTMLImageElement, HTMLElement]
+  byId(id).hidden = url === undefined
+  if (url !== undefined && image.getAttribute('src') !== url) image.src = url
+  setText(label, caption)
+}
+
+export function megabytes(bytes: number): string {
+  return `${(bytes / 1e6).toFixed(bytes < 1e7 ? 1 : 0)} MB`
+}
+
 export function countText(count: number): string {
   return count.toLocaleString('en')
 }

@@ -1,40 +1,67 @@
-import type { LabView, Rank, ShownJob } from '../model/lab-page.ts'
-import { byId, countText, element, figure, setChildren, hoursText, setText } from './dom.ts'
+import { BUNDLE_COMMAND, bundleRelease, installLines, TRUST_NOTICE } from '../model/bundle.ts'
+import { publicNameOf } from '../model/invitation.ts'
+import { type LabView, nameKey, type Rank, type ShownJob } from '../model/lab-page.ts'
+import type { TabTotals } from '../model/tab.ts'
+import { byId, countText, element, figure, setChildren, hoursText, progressItem, setPicture, setText } from './dom.ts'
+
+const SHOWN_RANKS = 20
 
 let shownAbout: string | undefined
 
-/** Shows what everyone sees: the lab, its progress and its rankings. */
-export function showLab(lab: LabView): void {
+/** The lab counts a result when it pays, which is later than this browser does. */
+export function showLabFigures(lab: LabView, own: TabTotals): void {
+  const results = Math.max(lab.results, own.results)
   setChildren(byId('lab-figures'), [
-    figure(hoursText(lab.hours), 'donated'),
-    figure(countText(lab.results), lab.results === 1 ? 'result' : 'results'),
+    figure(hoursText(Math.max(lab.hours, own.hours)), 'donated'),
+    figure(countText(results), results === 1 ? 'result' : 'results'),
     figure(countText(lab.connected), lab.connected === 1 ? 'computer now' : 'computers now')
   ])
+}
+
+/** Shows the lab, its progress and its rankings. */
+export function showLab(lab: LabView): void {
+  setPicture('picture', lab.picture && `/picture?v=${lab.picture.sha256}`, lab.picture?.title ?? '')
+  setChildren(byId('news-items'), (lab.news ?? []).map(newsItem), byId('news'))
   // The server has rendered it, with raw HTML escaped.
   if (lab.aboutHtml !== shownAbout) byId('about').innerHTML = shownAbout = lab.aboutHtml
   byId('about').hidden = lab.aboutHtml === ''
   setChildren(byId('jobs'), lab.jobs.map(jobItem), byId('work'))
-  showRanking(byId('contributors'), lab.contributors)
-  showRanking(byId('teams'), lab.teams)
-  setText(byId('lend-line'), `nightshift lend ${lab.invitation}`)
+  showRanking(byId('contributors'), 'Contributors', lab.contributors, byId('public-name'))
+  showRanking(byId('teams'), 'Teams', lab.teams, byId('team'))
+  const lines =
+    lab.download === undefined ? [`nightshift lend ${lab.invitation}`] : installLines(lab.download, lab.invitation)
+  setText(byId('lend-line'), lines.join('\n'))
+  setText(byId('install'), installText(lab))
+}
+
+function installText({ download }: LabView): string {
+  if (download === undefined) return 'Ask the lab for its download. Once Nightshift is installed, paste this line.'
+  return (
+    `Paste these two lines, without root, on an ${bundleRelease(download.name).arch} machine with curl, bubblewrap and Perl. ` +
+    `${TRUST_NOTICE} Nothing updates by itself, and “~/${BUNDLE_COMMAND} uninstall” removes it all.`
+  )
+}
+
+function newsItem({ at, text }: NonNullable<LabView['news']>[number]): HTMLElement {
+  const date = new Date(at).toLocaleDateString('en', { dateStyle: 'long' })
+  return element('li', element('time', date), element('div', text))
 }
 
 function jobItem({ title, state, done, total }: ShownJob): HTMLElement {
   const counts = total === 0 ? 'starting' : `${countText(done)} of ${countText(total)}`
-  const bar = Object.assign(element('progress'), { max: Math.max(1, total), value: done })
-  bar.setAttribute('aria-label', title)
-  const amount = state === 'running' ? counts : state
-  return element('li', element('p', element('bdi', title), element('span', amount)), bar)
+  return progressItem(element('bdi', title), state === 'running' ? counts : state, done, total)
 }
 
-function showRanking(table: HTMLTableElement, ranks: readonly Rank[]): void {
-  const rows = ranks.map(({ name, hours, results }) =>
-    element(
-      'tr',
-      element('td', element('bdi', name)),
-      element('td', hoursText(hours)),
-      element('td', countText(results))
-    )
-  )
-  setChildren(table.tBodies[0] as HTMLElement, rows, table)
+/** Shows the first ranks, and that of the name in the visitor's field. */
+function showRanking(table: HTMLElement, caption: string, ranks: readonly Rank[], field: HTMLInputElement): void {
+  const rows = ranks.flatMap(({ name, hours, results }, i) => {
+    const isOwn = nameKey(name) === nameKey(publicNameOf(field.value) ?? '')
+    const cells = [String(i + 1), element('bdi', name), hoursText(hours), countText(results)]
+    const row = element('tr', ...cells.map(cell => element('td', cell)))
+    if (isOwn) row.setAttribute('aria-current', 'true')
+    return isOwn || i < SHOWN_RANKS ? [row] : []
+  })
+  const head = element('tr', ...['Rank', 'Name', 'Time', 'Results'].map(title => element('th', title)))
+  const parts = [element('caption', caption), element('thead', head), element('tbody', ...rows)]
+  setChildren(table, rows.length === 0 ? [] : parts)
 }

@@ -1,7 +1,9 @@
 import type { LabView } from '../model/lab-page.ts'
-import { type Lender, NO_TOTALS, savedTotals, type TabLending, type TabStatus, TOTALS_KEY } from '../model/tab.ts'
-import { byId, element, setText } from './dom.ts'
-import { LendingStatus } from './lending-status.ts'
+import { NO_TOTALS, savedTotals, type TabChoices, type TabLending, type TabStatus, TOTALS_KEY } from '../model/tab.ts'
+import { byId, setText } from './dom.ts'
+import { BUILD, exportKey, loadLender, persistKey } from './key.ts'
+import { showLabFigures } from './lab.ts'
+import { LendingStatus, UPGRADED } from './lending-status.ts'
 
 const CORES = Math.max(1, navigator.hardwareConcurrency || 1)
 
@@ -17,49 +19,68 @@ function withStorage<T>(use: (storage: Storage) => T): T | undefined {
 /** Keeps a field's value for the next visit. */
 function remembered(id: string, fallback: string): HTMLInputElement {
   const input = byId<HTMLInputElement>(id)
-  input.value = withStorage(storage => storage.getItem(`nightshift-${id}`)) ?? fallback
-  input.addEventListener('change', () => withStorage(storage => storage.setItem(`nightshift-${id}`, input.value)))
+  const saved = withStorage(storage => storage.getItem(`nightshift-${id}`)) ?? fallback
+  const field = input.type === 'checkbox' ? 'checked' : 'value'
+  Object.assign(input, { [field]: field === 'checked' ? saved === 'true' : saved })
+  input.addEventListener('change', () => withStorage(it => it.setItem(`nightshift-${id}`, String(input[field]))))
   return input
 }
 
 /** The button and its settings. The worker is not even downloaded before the press. */
 export class LendingControls {
-  readonly #build: string
   readonly #view = new LendingStatus()
   readonly #lendButton = byId<HTMLButtonElement>('lend')
   readonly #stopButton = byId<HTMLButtonElement>('stop')
   readonly #cores = remembered('cores', String(Math.ceil(CORES / 2)))
   readonly #publicName = remembered('public-name', '')
   readonly #team = remembered('team', '')
+  readonly #labOnly = remembered('lab-only', 'false')
+  readonly #awake = remembered('awake', 'false')
+  #wakeLock: Promise<WakeLockSentinel | undefined> | undefined
+  #largeDownloads = false
+  #hasOfferedKey = false
   #lab: LabView
   #status: TabStatus | undefined
   /** from the press until the stop; `lending` is unset while the worker downloads */
   #run: { lending?: TabLending } | undefined
 
-  /** @param build the build of this page's files */
-  constructor(lab: LabView, build: string) {
+  constructor(lab: LabView) {
     this.#lab = lab
-    this.#build = build
     this.#cores.max = String(CORES)
     this.#cores.addEventListener('change', () => {
       this.#cores.value = String(this.#slots())
-      this.#run?.lending?.setSlots(this.#slots())
+      this.#choose()
     })
+    this.#labOnly.addEventListener('change', () => this.#choose())
+    byId('allow').addEventListener('click', () => {
+      this.#largeDownloads = true
+      this.#choose()
+    })
+    byId('awake-choice').hidden = !('wakeLock' in navigator)
+    this.#awake.addEventListener('change', () => this.#keepAwake())
+    document.addEventListener('visibilitychange', () => this.#keepAwake())
     this.#lendButton.addEventListener('click', () => void this.#start())
     this.#stopButton.addEventListener('click', () => void this.#stop())
-    byId('export').addEventListener('click', () => void this.#exportKey())
+    byId('export').addEventListener('click', () => void exportKey(this.#lab.invitation))
     addEventListener('beforeunload', event => {
       if ((this.#status?.tasks.length ?? 0) > 0) event.preventDefault()
     })
     this.#view.showTotals(this.#savedTotals())
     // The tasks' clocks run between two reports.
-    setInterval(() => this.#status?.state === 'working' && this.#view.show(this.#status, this.#lab), 1000)
-    this.update(lab)
+    setInterval(() => this.#status?.state === 'working' && this.#show(this.#status), 1000)
+  }
+
+  get isLending(): boolean {
+    return this.#run !== undefined
   }
 
   update(lab: LabView): void {
     this.#lab = lab
     byId('spending').hidden = !lab.spending
+    byId('members').hidden = !lab.hasMembers
+    showLabFigures(lab, this.#status?.totals ?? this.#savedTotals())
+    if (lab.build !== BUILD) this.#choose()
+    if (this.#status !== undefined) this.#show(this.#status)
     if (this.#run !== undefined) return
     const obstacle = this.#obstacle()
     this.#lendButton.disabled = obstacle !== undefined
@@ -69,7 +90,7 @@ export class LendingControls {
   #obstacle(): string | undefined {
     const { origins, build } = this.#lab
     if (!origins.includes(location.origin)) return `To lend, open this page at ${origins[0]}/`
-    return build === this.#build ? undefined : 'The lab has upgraded its software. Reload this page to lend.'
+    return build === BUILD ? undefined : `${UPGRADED} Reload this page to lend.`
   }
 
   #savedTotals(): TabStatus['totals'] {
@@ -80,15 +101,21 @@ export class LendingControls {
     return Math.min(CORES, Math.max(1, Math.floor(this.#cores.valueAsNumber) || 1))
   }
 
-  async #lender(): Promise<Lender> {
-    return (await import(`/tab/lender.js?v=${this.#build}`)) as Lender
+  #choices(): TabChoices {
+    const [memberJobs, isFinishing] = [!this.#labOnly.checked, this.#lab.build !== BUILD]
+    return { slots: this.#slots(), memberJobs, largeDownloads: this.#largeDownloads, isFinishing }
+  }
+
+  #choose(): void {
+    this.#run?.lending?.choose(this.#choices())
   }
 
   async #start(): Promise<void> {
     const run: { lending?: TabLending } = {}
     this.#setRun(run)
     this.#show({ state: 'loading' })
-    const lender = await this.#lender().catch(() => undefined)
+    void persistKey()
+    const lender = await loadLender().catch(() => undefined)
     if (this.#run !== run) return
     if (lender === undefined)
       return this.#show({
@@ -99,8 +126,8 @@ export class LendingControls {
       coordinator: this.#lab.coordinator,
       invitationId: this.#lab.invitationId,
       url: location.origin,
-      build: this.#build,
-      slots: this.#slots(),
+      build: BUILD,
+      choices: this.#choices(),
       publicName: this.#publicName.value.trim() || undefined,
       team: this.#team.value.trim() || undefined,
       onStatus: status => this.#run === run && this.#show(status)
@@ -115,13 +142,16 @@ export class LendingControls {
 
   #show(change: Partial<TabStatus> & Pick<TabStatus, 'state'>): void {
     this.#status = { tasks: [], warnings: [], totals: this.#status?.totals ?? this.#savedTotals(), ...change }
-    this.#view.show(this.#status, this.#lab)
+    this.#view.show(this.#status, this.#lab, this.#lab.build !== BUILD)
+    const isAtRisk = this.#status.totals.results > 0 && change.state !== 'loading' && !byId('eviction').hidden
+    if (isAtRisk && !this.#hasOfferedKey) byId<HTMLDetailsElement>('key').open = this.#hasOfferedKey = true
     if (change.state === 'stopped' || change.state === 'failed') this.#setRun(undefined)
   }
 
   /** Swaps the two buttons. The keyboard's focus follows. */
   #setRun(run: { lending?: TabLending } | undefined): void {
     this.#run = run
+    this.#keepAwake()
     const [shown, hidden] =
       run === undefined ? [this.#lendButton, this.#stopButton] : [this.#stopButton, this.#lendButton]
     const hadFocus = document.activeElement === hidden
@@ -130,13 +160,11 @@ export class LendingControls {
     if (hadFocus) shown.focus()
   }
 
-  async #exportKey(): Promise<void> {
-    const key = await this.#lender()
-      .then(async lender => await lender.exportKey(this.#lab.invitation))
-      .catch(() => undefined)
-    if (key === undefined) return setText(byId('peer'), 'The key could not be read. Reload this page, and try again.')
-    const href = URL.createObjectURL(new Blob([key], { type: 'application/json' }))
-    Object.assign(element('a'), { href, download: 'nightshift-key.json' }).click()
-    setTimeout(() => URL.revokeObjectURL(href), 60_000)
+  /** The browser releases the lock whenever the page is hidden. */
+  #keepAwake(): void {
+    const isWanted = 'wakeLock' in navigator && this.#awake.checked && this.#run !== undefined && !document.hidden
+    void this.#wakeLock?.then(async lock => await lock?.release())
+    this.#wakeLock = isWanted ? navigator.wakeLock.request().catch(() => undefined) : undefined
+    void Promise.resolve(this.#wakeLock).then(lock => (byId('sleep').hidden = lock !== undefined))
   }
 }

@@ -1,14 +1,32 @@
 import type { LabView } from '../model/lab-page.ts'
-import type { TabNotice, TabStatus, TabTask, TabTotals } from '../model/tab.ts'
-import { byId, countText, element, figure, setChildren, hoursText, setText } from './dom.ts'
+import type { TabDownloads, TabNotice, TabStatus, TabTask, TabTotals } from '../model/tab.ts'
+import {
+  byId,
+  countText,
+  element,
+  figure,
+  setChildren,
+  hoursText,
+  megabytes,
+  progressItem,
+  setPicture,
+  setText
+} from './dom.ts'
+import { showLabFigures } from './lab.ts'
 
 const MAX_TILES = 250
 
-function stateText({ state, failure }: TabStatus, lab: string): string {
+export const UPGRADED = 'The lab has upgraded its software.'
+
+function stateText({ state, failure, tasks, warnings }: TabStatus, lab: string, isOutdated: boolean): string {
+  if (isOutdated && state === 'working') return `${UPGRADED} Reload this page once these tasks have finished.`
+  if (isOutdated) return `${UPGRADED} Reload this page to lend.`
+  if (state === 'idle' && warnings.some(({ code }) => code === 'DISMISSED'))
+    return 'The lab gives this browser no more work.'
   return {
-    loading: 'Downloading the worker. This happens once.',
+    loading: 'Downloading the worker, up to 14 MB. This happens once.',
     connecting: `Connecting to ${lab} …`,
-    working: `Computing for ${lab}. Thank you.`,
+    working: `Computing for ${tasks.every(({ isOfMember }) => isOfMember) ? 'a member of ' : ''}${lab}. Thank you.`,
     idle: 'Connected. There is no work for a browser right now; it starts here as soon as there is.',
     elsewhere: 'Another tab of this browser is lending already. This one takes over when that one closes.',
     stopped: 'Stopped. Nothing is running.',
@@ -21,34 +39,46 @@ export class LendingStatus {
   #resultsAtStart: number | undefined
   #shownWarnings = ''
 
-  show(status: TabStatus, lab: LabView): void {
-    const { state, progress, tasks, totals, peerId, warnings } = status
+  /** @param isOutdated whether the lab has other files than this page */
+  show(status: TabStatus, lab: LabView, isOutdated: boolean): void {
+    const { state, progress, tasks, totals, peerId, warnings, preview, pending = 0, downloads } = status
     document.querySelector('main')?.setAttribute('data-state', state)
     document.title = state === 'working' ? `Computing for ${lab.name}` : lab.name
-    setText(byId('state'), stateText(status, lab.name))
+    setText(byId('state'), stateText(status, lab.name, isOutdated))
     Object.assign(byId<HTMLProgressElement>('download'), { hidden: state !== 'loading', value: progress ?? 0 })
     setChildren(
       byId('tasks'),
-      tasks.map(task => taskItem(task, lab))
+      tasks.map(task => taskItem(task, lab, downloads?.current))
     )
-    this.showTotals(totals)
+    if (preview !== undefined)
+      setPicture('preview', preview.url, `Your latest result: ${preview.app}, part ${countText(preview.chunk + 1)}`)
+    const refused = downloads?.refused ?? 0
+    byId('question').hidden = refused === 0
+    setText(byId('question').firstElementChild as HTMLElement, `Some work needs a download of ${megabytes(refused)}.`)
+    showLabFigures(lab, totals)
+    this.showTotals(totals, pending, downloads?.received)
     this.#showWarnings(warnings)
     if (peerId === undefined) return
     byId('key').hidden = false
     setText(byId('peer'), `The lab knows this browser as ${peerId}.`)
     this.#resultsAtStart ??= totals.results
     const mosaic = byId('mosaic')
-    const tiles = Math.min(MAX_TILES, totals.results - this.#resultsAtStart)
+    const tiles = Math.min(MAX_TILES, totals.results + pending - this.#resultsAtStart)
     while (mosaic.childElementCount < tiles) mosaic.append(element('i'))
+    while (mosaic.childElementCount > tiles) mosaic.lastChild?.remove()
+    for (const [i, tile] of [...mosaic.children].entries())
+      tile.classList.toggle('pending', i >= totals.results - this.#resultsAtStart)
   }
 
-  showTotals({ hours, results, earned }: TabTotals): void {
-    if (results === 0) return
+  showTotals({ hours, results, earned }: TabTotals, pending = 0, received = 0): void {
+    if (results + pending + received === 0) return
     byId('key').hidden = false
     setChildren(byId('own-figures'), [
       figure(hoursText(hours), 'from you'),
       figure(countText(results), results === 1 ? 'result' : 'results'),
-      figure(Number(earned).toLocaleString('en', { maximumSignificantDigits: 3 }), 'ByteChips earned')
+      figure(Number(earned).toLocaleString('en', { maximumSignificantDigits: 3 }), 'ByteChips earned'),
+      ...(pending === 0 ? [] : [figure(countText(pending), 'being checked')]),
+      ...(received === 0 ? [] : [figure(megabytes(received), 'downloaded')])
     ])
   }
 
@@ -64,14 +94,19 @@ export class LendingStatus {
   }
 }
 
-function taskItem({ app, job, chunk, since }: TabTask, { jobs }: LabView): HTMLElement {
+function taskItem(task: TabTask, { jobs }: LabView, download: TabDownloads['current']): HTMLElement {
+  const { app, job, chunk, since, isOfMember, isDownloading, expectedMs } = task
   const shown = jobs.find(({ id }) => id === job)
   const part =
     shown === undefined ? `part ${countText(chunk + 1)}` : `part ${countText(chunk + 1)} of ${countText(shown.total)}`
-  const hours = Math.max(0, Date.now() - since) / 3_600_000
-  return element(
-    'li',
-    element('span', element('bdi', shown?.title ?? app), `, ${part}`),
-    element('span', hoursText(hours))
-  )
+  const title = element('span', isOfMember ? "A member's job: " : '', element('bdi', shown?.title ?? app), `, ${part}`)
+  if (isDownloading && download !== undefined) {
+    const { done, total } = download
+    return progressItem(title, `downloading ${megabytes(done)} of ${megabytes(total)}`, done, total)
+  }
+  const ms = Math.max(0, Date.now() - since)
+  const time = hoursText(ms / 3_600_000)
+  // past the time of the task before it, nothing is known
+  if (expectedMs === undefined || ms > expectedMs || expectedMs < 1000) return progressItem(title, time, 0, 0)
+  return progressItem(title, `${time} of about ${hoursText(expectedMs / 3_600_000)}`, ms, expectedMs)
 }

@@ -1,5 +1,6 @@
 import type { LabView } from '../model/lab-page.ts'
 import { byId, setText } from './dom.ts'
+import { exportKey } from './key.ts'
 import { showLab } from './lab.ts'
 import { LendingControls } from './lending-controls.ts'
 
@@ -20,17 +21,26 @@ async function fetchLab(): Promise<LabView | undefined> {
   }
 }
 
-/** After a failure, the last figures stay. A hidden page fetches nothing. */
+/** After a failure, the last figures stay. A hidden page fetches nothing, unless it lends. */
 async function refresh(): Promise<void> {
-  const lab = controls !== undefined && document.hidden ? undefined : await fetchLab()
+  const lab = controls?.isLending === false && document.hidden ? undefined : await fetchLab()
   if (controls === undefined)
     setText(byId('state'), lab === undefined ? 'The lab does not answer. Trying again …' : readyText)
   if (lab !== undefined) {
-    showLab(lab)
-    controls ??= new LendingControls(lab, document.querySelector('main')?.dataset['build'] ?? '')
+    controls ??= new LendingControls(lab)
     controls.update(lab)
+    showLab(lab)
   }
   setTimeout(() => void refresh(), controls === undefined ? RETRY_MS : REFRESH_MS)
 }
 
-await refresh()
+function showClosed(invitation: string): void {
+  document.querySelector('main')?.setAttribute('data-state', 'closed')
+  setText(byId('state'), 'The lab has closed this page. If this browser has lent here, you can still export its key.')
+  Object.assign(byId('key'), { hidden: false, open: true })
+  byId('export').addEventListener('click', () => void exportKey(invitation))
+}
+
+const endedInvitation = document.querySelector('main')?.dataset['ended'] ?? ''
+if (endedInvitation === '') await refresh()
+else showClosed(endedInvitation)

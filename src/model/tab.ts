@@ -24,6 +24,19 @@ export interface KeyFile {
   readonly invitation: string
 }
 
+/** A tab asks before it fetches an app or an input of more than this. */
+export const LARGE_DOWNLOAD_BYTES = 50_000_000
+
+/** What can change while a tab lends. */
+export interface TabChoices {
+  /** tasks at a time, up to `navigator.hardwareConcurrency`; the newest above it are ended, and run again elsewhere */
+  readonly slots: number
+  readonly memberJobs: boolean
+  readonly largeDownloads: boolean
+  /** take no new tasks */
+  readonly isFinishing: boolean
+}
+
 export interface LendingOptions {
   /** peer id of the coordinator, which authenticates it */
   readonly coordinator: string
@@ -33,16 +46,14 @@ export interface LendingOptions {
   readonly url: string
   /** added to the URLs of the tab's files as `?v=` */
   readonly build: string
-  /** tasks at a time, from 1 to `navigator.hardwareConcurrency` */
-  readonly slots: number
+  readonly choices: TabChoices
   readonly publicName?: string
   readonly team?: string
   readonly onStatus: (status: TabStatus) => void
 }
 
 export interface TabLending {
-  /** The newest tasks above this number are ended, and run again elsewhere. */
-  readonly setSlots: (slots: number) => void
+  readonly choose: (choices: TabChoices) => void
   /** Ends all tasks at once. Resolves when their leases are returned and the connection is closed. */
   readonly stop: () => Promise<void>
 }
@@ -58,6 +69,10 @@ export interface TabStatus {
   readonly failure?: TabNotice<TabFailureCode>
   readonly tasks: readonly TabTask[]
   readonly totals: TabTotals
+  /** results that await their check */
+  readonly pending?: number
+  readonly downloads?: TabDownloads
+  readonly preview?: Preview
   /** unknown while loading */
   readonly peerId?: string
   /** a warning's code is a reason code, such as the one with which the coordinator refused this worker */
@@ -78,6 +93,28 @@ export interface TabTask {
   readonly chunk: number
   /** milliseconds since the epoch */
   readonly since: number
+  readonly isOfMember: boolean
+  readonly isDownloading: boolean
+  /** the run time of this job's latest task here */
+  readonly expectedMs: number | undefined
+}
+
+/** Apps and inputs, in bytes. */
+export interface TabDownloads {
+  /** since the press */
+  readonly received: number
+  /** of those that are under way */
+  readonly current?: { readonly done: number; readonly total: number } | undefined
+  /** the largest that waits for the volunteer's consent; 0 if none does */
+  readonly refused: number
+}
+
+/** The picture in a task's result. */
+export interface Preview {
+  readonly app: string
+  readonly chunk: number
+  /** a data URL of a PNG */
+  readonly url: string
 }
 
 /** All that this browser has done for the lab. */

@@ -9,6 +9,8 @@ import { UserCaches } from '../runtime/user-caches.ts'
 import { ContentLocks } from '../storage/content-locks.ts'
 import { ContentProvenance } from '../storage/content-provenance.ts'
 import { deadline } from '../util/deadline.ts'
+import { VERSION } from '../util/program-files.ts'
+import type { LeasedTask } from '../worker/attempts.ts'
 import { viewAuctions } from '../worker/auction-history.ts'
 import { isCheckpointFor } from '../worker/checkpoints.ts'
 import { coordinatorPolicy } from '../worker/coordinator-policy.ts'
@@ -17,10 +19,12 @@ import { boundsOf } from '../worker/leases.ts'
 import { Admission } from '../worker/owner/admission.ts'
 import { hasNoTrafficLeft } from '../worker/owner/allowance.ts'
 import { imageDenied, runShareOf } from '../worker/owner/restrictions.ts'
+import { Previews } from '../worker/previews.ts'
 import { runPriceScript } from '../worker/price-script.ts'
 import { coordinatorAccounts, daysOfWork, workerStatus } from '../worker/reports.ts'
 import { type LoadWorkerExtension, type WorkerEvent, WorkerTurn, type TaskResult } from '../worker/state.ts'
 import { TaskRunner } from '../worker/task-runner.ts'
+import { upgradeNotices } from '../worker/upgrades.ts'
 import { finishWorkerTurn, handleWorkerEvent } from '../worker/worker.ts'
 import { CommandWorker } from '../commands/worker/command-worker.ts'
 import { BucketTransfers } from './bucket-transfers.ts'
@@ -189,7 +193,9 @@ function startTasks({ options, opened, state, blobs, slots }: WorkerData, shared
     onUnused
   })
   const isNeeded = (sha256: string, size?: number): boolean => state.attempts.isReferenced(sha256, size)
-  const holdResult = async (result: TaskResult): Promise<void> => {
+  const previews = new Previews(blobs)
+  const holdResult = async (result: TaskResult, task: LeasedTask): Promise<void> => {
+    await previews.take(result, task)
     if (!result.ok && (result.code === 'SANDBOX_CRASHED' || result.exitCode > 128)) await delay(SIGNAL_LAG_MS)
     await beforeResult?.()
   }
@@ -203,7 +209,7 @@ function startTasks({ options, opened, state, blobs, slots }: WorkerData, shared
     post
   })
   opened.add('tasks', effectRunner)
-  return { hook, runner, effectRunner }
+  return { hook, runner, effectRunner, previews }
 }
 
 function startLoop(data: WorkerData, { commands, calendar }: Shared, { hook, effectRunner }: Tasks): WorkerLoop {
@@ -239,7 +245,7 @@ function handleOf(
   { options, opened, closing, failed, identity, isolation, slots, state }: WorkerData,
   parts: Shared & Tasks & { transport: Transport; loop: WorkerLoop; history: WorkHistory }
 ): WorkerNode {
-  const { transport, loop, history, commands, effectRunner, platforms, calendar } = parts
+  const { transport, loop, history, commands, effectRunner, platforms, calendar, previews } = parts
   const { dataDir, ownerSettings } = options
   const lending = opened.add('lending', new LendingUpdates({ dataDir, state, platforms, transport, loop }))
   // A pause that was given in this process keeps its length when the clock is set.
@@ -267,7 +273,11 @@ function handleOf(
     drain: async () => await loop.request({ kind: 'drain' }),
     reloadLending: async () => await lending.reload(),
     lendingEnded: lending.ended,
-    status: () => workerStatus(state, systemClock.now(), commands.running(), calendar.date()),
+    status: () => ({
+      ...workerStatus(state, systemClock.now(), commands.running(), calendar.date()),
+      upgrades: upgradeNotices(state, VERSION)
+    }),
+    preview: () => previews.latest,
     coordinatorAccounts: () => coordinatorAccounts(state, systemClock.now()),
     daysOfWork: () => daysOfWork(state),
     history: () => history.jobs(),

@@ -109,9 +109,9 @@ export class Invitations {
     return this.#published !== undefined
   }
 
-  /** Whether the public page is served. */
+  /** Whether the public page is served. Once it is closed, it only lets volunteers export their keys. */
   get servesWeb(): boolean {
-    for (const record of this.#invitations.values()) if (this.#opensPage(record)) return true
+    for (const { web } of this.#invitations.values()) if (web !== undefined) return true
     return false
   }
 

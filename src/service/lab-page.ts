@@ -1,24 +1,46 @@
+import { mkdir, readdir } from 'node:fs/promises'
 import { isIP } from 'node:net'
+import { join } from 'node:path'
+import { buffer } from 'node:stream/consumers'
 import type { Donation } from '../coordinator/state.ts'
 import type { CoordinatorAccess } from '../coordinator/access/coordinator-access.ts'
+import { removeFile } from '../fs/remove-tree.ts'
+import { replaceFile } from '../fs/replace-file.ts'
+import { type BundleOffer, isValidOffer } from '../model/bundle.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { publicNameOf, visibleLine } from '../model/invitation.ts'
-import { type LabView, MAX_TITLE_CHARS, type PageSettings, type Rank, type ShownJob } from '../model/lab-page.ts'
-import type { Store } from '../model/services.ts'
-import { HOUR_MS } from '../model/units.ts'
+import {
+  type LabView,
+  MAX_PICTURE_BYTES,
+  MAX_TITLE_CHARS,
+  nameKey,
+  type PageSettings,
+  type Rank,
+  type ShownJob
+} from '../model/lab-page.ts'
+import type { Clock, Store } from '../model/services.ts'
+import { HOUR_MS, MIB } from '../model/units.ts'
 import { hostNetwork, plainIp } from '../network/addresses.ts'
 import { createSemaphore } from '../util/limits/semaphore.ts'
+import type { Invitations } from './invitations.ts'
 import type { JobList } from './job-list.ts'
 import type { User } from './records.ts'
 import { LAB_PAGE } from './tables.ts'
 
-const MAX_RANKS = 20
+/** The page shows the first few, and its visitor's own. */
+const MAX_RANKS = 200
+const MAX_NEWS = 10
+/** By the start of a file, in hex. SVG is left out, because it can have scripts. */
+const PICTURE_TYPES = { 'image/png': /^89504e47/, 'image/jpeg': /^ffd8ff/, 'image/webp': /^52494646.{8}57454250/ }
 const MAX_ENTRIES = { jobs: 20, hidden: 1000, allowed: 100 } as const
 
 interface PageContext {
   readonly store: Store
+  readonly dataDir: string
+  readonly clock: Clock
   readonly jobList: JobList
-  readonly coordinator: Pick<CoordinatorAccess, 'donations' | 'gauges' | 'eraseNames'>
+  readonly invitations: Pick<Invitations, 'webOrigins'>
+  readonly coordinator: Pick<CoordinatorAccess, 'content' | 'donations' | 'gauges' | 'eraseNames' | 'offerBundle'>
 }
 
 type Progress = Pick<LabView, 'jobs' | 'hours' | 'results' | 'connected' | 'contributors' | 'teams'>
@@ -36,7 +58,9 @@ export class LabPage {
 
   static async open(context: PageContext): Promise<LabPage> {
     const stored = await LAB_PAGE.get(context.store)
-    return new LabPage(context, stored ?? { about: '', jobs: [], hidden: [], allowed: [] })
+    const page = new LabPage(context, stored ?? { about: '', jobs: [], hidden: [], allowed: [] })
+    page.tellWorkers()
+    return page
   }
 
   get settings(): PageSettings {
@@ -47,14 +71,79 @@ export class LabPage {
     await this.#change(() => ({ about }))
   }
 
+  /** The oldest news makes way. */
+  async addNews(text: string): Promise<void> {
+    const item = { at: this.#context.clock.now(), text: visibleLine(text) }
+    if (item.text === '') throw new NightshiftError('NS_E_USAGE', 'the text is empty')
+    await this.#change(({ news = [] }) => ({ news: [item, ...news].slice(0, MAX_NEWS) }))
+  }
+
+  /** @param position 1 for the newest */
+  async removeNews(position: string): Promise<void> {
+    const index = Number(position) - 1
+    if (this.#settings.news?.[index] === undefined)
+      throw new NightshiftError('NS_E_USAGE', `there is no news ${JSON.stringify(position)}`, {
+        remedy: 'give its number, as "nightshift page" lists it'
+      })
+    await this.#change(({ news }) => ({ news: news?.filter((_, i) => i !== index) }))
+  }
+
+  /** @param sha256 of uploaded content */
+  async setPicture(sha256: string, title = ''): Promise<void> {
+    const { content } = this.#context.coordinator
+    const isSmall = ((await content.size(sha256)) ?? 0) <= MAX_PICTURE_BYTES
+    const start = isSmall ? (await buffer(content.read(sha256))).toString('hex', 0, 12) : ''
+    const [type] = Object.entries(PICTURE_TYPES).find(([, pattern]) => pattern.test(start)) ?? []
+    if (type === undefined)
+      throw new NightshiftError(
+        'NS_E_USAGE',
+        `a picture is a PNG, JPEG or WebP of up to ${MAX_PICTURE_BYTES / MIB} MiB`,
+        { remedy: 'convert it, or scale it down' }
+      )
+    await this.#change(() => ({ picture: { sha256, type, title: visibleLine(title) } }), sha256)
+  }
+
+  /** Without a URL, the bundle must have been uploaded. */
+  async setDownload(download: NonNullable<PageSettings['download']>): Promise<void> {
+    if (!isValidOffer({ ...download, url: download.url ?? 'http://lab/' }))
+      throw new NightshiftError('NS_E_USAGE', "the bundle's name or URL is not valid", {
+        remedy: 'give a URL with http or https, and percent-encode its spaces, quotes and parentheses'
+      })
+    await this.#change(() => ({ download }), download.url === undefined ? download.sha256 : undefined)
+  }
+
+  async remove(what: 'picture' | 'download'): Promise<void> {
+    await this.#change(() => ({ [what]: undefined }))
+  }
+
+  /** Where the picture or the bundle with this hash is stored. */
+  fileOf(sha256: string): string {
+    return join(this.#context.dataDir, 'page', sha256)
+  }
+
+  /** Undefined while the page is closed. */
+  bundle(): BundleOffer | undefined {
+    const { download } = this.#settings
+    const [origin] = download === undefined ? [] : this.#context.invitations.webOrigins()
+    if (download === undefined || origin === undefined) return undefined
+    return { ...download, url: download.url ?? `${origin}/download` }
+  }
+
+  /** Call when the bundle or the page's address has changed. */
+  tellWorkers(): void {
+    this.#context.coordinator.offerBundle(this.bundle())
+  }
+
   /**
    * @param id a job's id, or a unique prefix
-   * @param title default: the job's name
+   * @param title default: the app's name, since the job's may have that of its input
    */
   async showJob(user: User, id: string, title?: string): Promise<void> {
     const { jobList } = this.#context
     const { order } = jobList.get(user, id)
-    const shown = { id: order.id, title: visibleLine(title ?? order.name).slice(0, MAX_TITLE_CHARS) || order.app }
+    const source = jobList.sourceOf(order.id)
+    const [app = ''] = (source.has(order.id) ? source.get(order.id).app : order.app).split('@')
+    const shown = { id: order.id, title: visibleLine(title ?? '').slice(0, MAX_TITLE_CHARS) || app }
     const stays = (other: string): boolean => other !== shown.id && jobList.isVisible(user, other)
     await this.#change(({ jobs }) => ({ jobs: [shown, ...jobs.filter(job => stays(job.id))] }))
   }
@@ -111,7 +200,8 @@ export class LabPage {
     return [{ id, title, state: endedAt === undefined ? 'running' : ended, done: chunks.done, total: chunks.total }]
   }
 
-  async #change(change: (settings: PageSettings) => Partial<PageSettings>): Promise<void> {
+  /** @param upload the hash of content that the new settings need */
+  async #change(change: (settings: PageSettings) => Partial<PageSettings>, upload?: string): Promise<void> {
     await this.#mutex(async () => {
       const settings = { ...this.#settings, ...change(this.#settings) }
       for (const list of ['jobs', 'hidden', 'allowed'] as const)
@@ -119,18 +209,19 @@ export class LabPage {
           throw new NightshiftError('NS_E_TOO_LARGE', `the page's list "${list}" is full at ${MAX_ENTRIES[list]}`, {
             remedy: '"nightshift page" shows the entries; take one off with --remove'
           })
+      await mkdir(this.fileOf(''), { recursive: true, mode: 0o700 })
+      if (upload !== undefined) await replaceFile(this.fileOf(upload), this.#context.coordinator.content.read(upload))
       await this.#context.store.batch([LAB_PAGE.put(settings)])
       this.#settings = settings
+      this.tellWorkers()
+      const used = [settings.picture?.sha256, settings.download?.sha256]
+      for (const name of await readdir(this.fileOf(''))) if (!used.includes(name)) await removeFile(this.fileOf(name))
     })
   }
 }
 
 function withEntry(list: readonly string[], entry: string, isIn: boolean): readonly string[] {
   return [...list.filter(other => other !== entry), ...(isIn ? [entry] : [])]
-}
-
-function nameKey(name: string): string {
-  return name.normalize('NFKC').toLowerCase()
 }
 
 /** Machines with the same name are added up, so that one person can lend several. */

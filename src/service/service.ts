@@ -115,7 +115,7 @@ export interface Service extends ServiceParts {
 }
 
 export async function openService(
-  { store, clock, random, log, networkKey, colocatedWorker, certificate }: ServiceOptions,
+  { store, dataDir, clock, random, log, networkKey, colocatedWorker, certificate }: ServiceOptions,
   parts: ServiceParts,
   coordinator: CoordinatorAccess,
   commands: JobSource
@@ -179,7 +179,7 @@ export async function openService(
     joinCodes,
     joinTokens,
     invitations,
-    page: await LabPage.open({ store, jobList, coordinator }),
+    page: await LabPage.open({ store, dataDir, clock, jobList, coordinator, invitations }),
     templates,
     orders,
     openJobs: new OpenJobs({ jobs, access: coordinator.openJobs, list: jobList, orders, rights }),

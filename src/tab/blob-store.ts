@@ -22,6 +22,8 @@ export class TabBlobStore implements DurableBlobStore {
   readonly #unsynced = new Set<string>()
   #syncing = Promise.resolve()
   #bytes = 0
+  /** bytes that have come from the coordinator */
+  received = 0
 
   private constructor(database: TabDatabase, write: Writer) {
     this.#database = database
@@ -73,6 +75,7 @@ export class TabBlobStore implements DurableBlobStore {
       checkBlobSize(queue.length + part.length, options)
       hash.update(part)
       queue.append(part)
+      if (options.expect !== undefined) this.received += part.length
     }
     const [sha256, size] = [hash.digest('hex'), queue.length]
     checkHash(sha256, options)

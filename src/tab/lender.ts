@@ -3,6 +3,7 @@ import {
   type KeyFile,
   type LendingOptions,
   savedTotals,
+  type TabChoices,
   type TabLending,
   type TabStatus,
   TOTALS_KEY
@@ -13,8 +14,7 @@ import { tabFailureOf, TabError } from './messages.ts'
 import { PageWorker } from './page-worker.ts'
 
 export function startLending(options: LendingOptions): TabLending {
-  const lending = new Lending(options)
-  return { setSlots: slots => lending.setSlots(slots), stop: async () => await lending.stop() }
+  return new Lending(options)
 }
 
 export async function exportKey(invitation: string): Promise<string | undefined> {
@@ -29,14 +29,14 @@ class Lending {
   readonly #stopping = new AbortController()
   readonly #done: Promise<void>
   #status: TabStatus = { state: 'loading', progress: 0, tasks: [], totals: savedTotals(readTotals()), warnings: [] }
-  #slots: number
+  #choices: TabChoices
   #worker: PageWorker | undefined
   /** set while the page is frozen or in the back/forward cache */
   #asleep: PromiseWithResolvers<void> | undefined
 
   constructor(options: LendingOptions) {
     this.#options = options
-    this.#slots = options.slots
+    this.#choices = options.choices
     this.#watchPage()
     this.#done = this.#run().then(
       () => this.#report({ state: 'stopped', tasks: [] }),
@@ -44,9 +44,9 @@ class Lending {
     )
   }
 
-  setSlots(slots: number): void {
-    this.#slots = slots
-    this.#worker?.setSlots(slots)
+  choose(choices: TabChoices): void {
+    this.#choices = choices
+    this.#worker?.choose(choices)
   }
 
   async stop(): Promise<void> {
@@ -76,7 +76,7 @@ class Lending {
     try {
       if (signal.aborted) return
       this.#report({ state: 'loading', progress: 0, tasks: [] })
-      const worker = new PageWorker({ ...settings, slots: this.#slots, token: term.token }, it => this.#report(it))
+      const worker = new PageWorker({ ...settings, choices: this.#choices, token: term.token }, it => this.#report(it))
       this.#worker = worker
       term.lost.addEventListener('abort', () => worker.terminate())
       const { failure } = await worker.ended

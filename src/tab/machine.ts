@@ -29,8 +29,8 @@ export function resourcesFor(slots: number): Pick<Machine, 'cores' | 'memoryMiB'
   return { cores, memoryMiB: Math.min((gib * 1024) / 2, Math.max(TAB_MEMORY_MIB, cores * MIN_APP_MEMORY_MIB)) }
 }
 
-export function tabConfig({ coordinator, slots, publicName, team }: WorkerSettings): WorkerConfig {
-  const { cores, memoryMiB } = resourcesFor(slots)
+export function tabConfig({ coordinator, choices, publicName, team }: WorkerSettings): WorkerConfig {
+  const { cores, memoryMiB } = resourcesFor(choices.slots)
   const cpuModel = browserName()
   return {
     slots: maxSlots(),

@@ -1,6 +1,6 @@
 // Messages between the page and its dedicated Worker.
 import { errorMessage } from '../model/errors.ts'
-import type { LendingOptions, TabFailureCode, TabNotice, TabStatus } from '../model/tab.ts'
+import type { LendingOptions, TabChoices, TabFailureCode, TabNotice, TabStatus } from '../model/tab.ts'
 
 export type WorkerSettings = Omit<LendingOptions, 'onStatus'> & {
   /** see `election.ts` */
@@ -9,7 +9,7 @@ export type WorkerSettings = Omit<LendingOptions, 'onStatus'> & {
 
 export type ToWorker =
   | { readonly kind: 'start'; readonly settings: WorkerSettings }
-  | { readonly kind: 'slots'; readonly slots: number }
+  | { readonly kind: 'choices'; readonly choices: TabChoices }
   | { readonly kind: 'stop' }
 
 export type ToPage =

@@ -1,4 +1,4 @@
-import type { TabStatus } from '../model/tab.ts'
+import type { TabChoices, TabStatus } from '../model/tab.ts'
 import { fileUrl, type ToPage, type ToWorker, type WorkerEnd, type WorkerSettings } from './messages.ts'
 
 /** A worker that has not ended this long after `stop` is terminated. */
@@ -36,8 +36,8 @@ export class PageWorker {
     return this.#ended.promise
   }
 
-  setSlots(slots: number): void {
-    this.#send({ kind: 'slots', slots })
+  choose(choices: TabChoices): void {
+    this.#send({ kind: 'choices', choices })
   }
 
   /** Ends the tasks now, and lets the worker return their leases. */

@@ -3,14 +3,16 @@ import { generateKeyPairFromSeed } from '@libp2p/crypto/keys'
 import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { delay } from '#timers'
 import type { Store } from '../model/services.ts'
-import type { TabStatus } from '../model/tab.ts'
+import type { TabChoices, TabStatus } from '../model/tab.ts'
 import { EventLoop } from '../node/event-loop.ts'
 import { systemClock, systemRandom } from '../node/system-services.ts'
 import { nodeSigner } from '../protocol/signing.ts'
 import { ContentLocks } from '../storage/content-locks.ts'
 import { ContentProvenance } from '../storage/content-provenance.ts'
+import { BoundedMap } from '../util/bounded-map.ts'
 import type { Logger } from '../util/logger.ts'
 import { neededContent } from '../worker/attempt-lifecycle.ts'
+import type { LeasedTask } from '../worker/attempts.ts'
 import { owesResults } from '../worker/availability.ts'
 import { isCheckpointFor, owesCheckpoints } from '../worker/checkpoints.ts'
 import { coordinatorPolicy } from '../worker/coordinator-policy.ts'
@@ -18,13 +20,15 @@ import { LeaseInbox, WorkerEffectRunner } from '../worker/effect-runner.ts'
 import { boundsOf } from '../worker/leases.ts'
 import { Admission } from '../worker/owner/admission.ts'
 import { IDLE_CONDITIONS } from '../worker/owner/allowance.ts'
+import { Previews } from '../worker/previews.ts'
 import { loadWorker } from '../worker/restore.ts'
-import { type WorkerEvent, type WorkerState, WorkerTurn } from '../worker/state.ts'
+import { type TaskResult, type WorkerEvent, type WorkerState, WorkerTurn } from '../worker/state.ts'
 import { TaskRunner } from '../worker/task-runner.ts'
 import { finishWorkerTurn, handleWorkerEvent } from '../worker/worker.ts'
 import { TabBlobStore } from './blob-store.ts'
 import { type LabConnection, openConnection } from './connection.ts'
 import type { TabDatabase, Writer } from './database.ts'
+import { Downloads } from './downloads.ts'
 import { resourcesFor, TAB_RULES, tabConfig } from './machine.ts'
 import type { WorkerSettings } from './messages.ts'
 import type { Platforms } from './platforms.ts'
@@ -32,6 +36,7 @@ import { loadSeed, openStateStore } from './state-store.ts'
 import { tabStatus } from './status.ts'
 
 const TICK_MS = 250
+const MAX_TIMED_JOBS = 100
 /** How long a stopping tab waits for the coordinator to collect its results and checkpoints. */
 const HANDOVER_MS = 2000
 const HANDOVER_POLL_MS = 50
@@ -42,12 +47,12 @@ export interface TabWorkerInit {
   readonly write: Writer
   readonly platforms: Platforms
   readonly log: Logger
-  readonly onStatus: (status: TabStatus) => void
+  readonly onStatus: (status: Partial<TabStatus>) => void
   readonly onFatal: (error: Error) => void
 }
 
 export interface TabWorker {
-  readonly setSlots: (slots: number) => void
+  readonly choose: (choices: TabChoices) => void
   readonly stop: () => Promise<void>
 }
 
@@ -59,6 +64,9 @@ interface Parts extends TabWorkerInit {
   readonly blobs: TabBlobStore
   readonly locks: ContentLocks
   readonly given: ContentProvenance
+  readonly downloads: Downloads
+  /** by job, of its latest task */
+  readonly runMs: BoundedMap<string, number>
   readonly post: (event: WorkerEvent) => void
 }
 
@@ -72,7 +80,14 @@ export async function startTabWorker(init: TabWorkerInit): Promise<TabWorker> {
   const state = await loadWorker(store, signer, tabConfig(settings), offered)
   const blobs = await TabBlobStore.open(database, write, neededContent(state))
   const post = (event: WorkerEvent): void => loop.post(event)
-  const parts = { ...init, state, store, blobs, locks: new ContentLocks(), given: new ContentProvenance(), post }
+  let { memberJobs } = settings.choices
+  const applyRules = (): void => {
+    const apps = { allow: [], deny: [...downloads.refused.keys()] }
+    post({ kind: 'owner', news: { rules: { ...TAB_RULES, memberJobs, apps } } })
+  }
+  const downloads = new Downloads(blobs, applyRules)
+  const content = { blobs, downloads, locks: new ContentLocks(), given: new ContentProvenance() }
+  const parts = { ...init, ...content, state, store, post, runMs: new BoundedMap<string, number>(MAX_TIMED_JOBS) }
   const inbox = new LeaseInbox(parts)
   const connection = await openConnection({
     settings,
@@ -94,7 +109,7 @@ export async function startTabWorker(init: TabWorkerInit): Promise<TabWorker> {
   })
   const { runner, effects } = openTasks(parts, connection)
   const loop = startLoop(parts, effects)
-  await loop.request({ kind: 'owner', news: { rules: TAB_RULES } })
+  applyRules()
   const report = statusReporter(parts, connection)
   const ticker = setInterval(() => {
     if (blobs.bytes !== state.owner.seen.diskBytes) {
@@ -107,7 +122,13 @@ export async function startTabWorker(init: TabWorkerInit): Promise<TabWorker> {
   connection.start()
   report()
   return {
-    setSlots: slots => post({ kind: 'machine', machine: resourcesFor(slots) }),
+    choose: choices => {
+      memberJobs = choices.memberJobs
+      if (choices.largeDownloads) downloads.allowLarge()
+      applyRules()
+      post({ kind: 'machine', machine: resourcesFor(choices.slots) })
+      if (choices.isFinishing && state.draining === undefined) post({ kind: 'drain' })
+    },
     stop: async () => {
       clearInterval(ticker)
       await loop.request({ kind: 'drain', stops: true })
@@ -116,18 +137,20 @@ export async function startTabWorker(init: TabWorkerInit): Promise<TabWorker> {
       await effects.close()
       await handOver(state, loop)
       await loop.close()
-      init.onStatus({ ...tabStatus(state, settings.coordinator, systemClock.now(), []), warnings: [] })
+      init.onStatus({ ...tabStatus(parts, systemClock.now(), []), warnings: [] })
       await connection.close()
     }
   }
 }
 
-function openTasks({ state, blobs, locks, given, post, platforms, log }: Parts, transport: LabConnection) {
+function openTasks(parts: Parts, transport: LabConnection) {
+  const { state, blobs, locks, given, post, platforms, log } = parts
   const admission = new Admission(state.config.slots, state.owner.allowance)
   const common = { blobs, locks, admission, transport, log, executors: platforms.executors, hook: {} }
   const runner = new TaskRunner({
     ...common,
     given,
+    download: parts.downloads.run,
     random: systemRandom,
     bounds: () => boundsOf(state),
     unwanted: () => undefined,
@@ -138,7 +161,13 @@ function openTasks({ state, blobs, locks, given, post, platforms, log }: Parts, 
     checkpoints: { post, graceMs: 0 }
   })
   const isNeeded = (sha256: string, size?: number): boolean => state.attempts.isReferenced(sha256, size)
-  return { runner, effects: new WorkerEffectRunner({ ...common, runner, isNeeded, post }) }
+  const previews = new Previews(blobs)
+  const beforeResult = async (result: TaskResult, task: LeasedTask): Promise<void> => {
+    if (result.ok) parts.runMs.set(task.id.jobId, result.usage.wallMs)
+    const preview = await previews.take(result, task)
+    if (preview !== undefined) parts.onStatus({ preview })
+  }
+  return { runner, effects: new WorkerEffectRunner({ ...common, runner, isNeeded, post, beforeResult }) }
 }
 
 function startLoop({ state, store, log, onFatal }: Parts, effects: WorkerEffectRunner): Loop {
@@ -152,14 +181,14 @@ function startLoop({ state, store, log, onFatal }: Parts, effects: WorkerEffectR
 }
 
 /** Returns a function that reports the status if it has changed. */
-function statusReporter({ state, settings, platforms, onStatus }: Parts, connection: LabConnection): () => void {
+function statusReporter(parts: Parts, connection: LabConnection): () => void {
   let reported = ''
   return () => {
     const why = connection.dialError()
     const unreachable = why === undefined ? [] : [{ code: 'UNREACHABLE', message: `The lab cannot be reached: ${why}` }]
-    const status = tabStatus(state, settings.coordinator, systemClock.now(), [...platforms.warnings, ...unreachable])
+    const status = tabStatus(parts, systemClock.now(), [...parts.platforms.warnings, ...unreachable])
     const text = JSON.stringify(status)
-    if (text !== reported) onStatus(status)
+    if (text !== reported) parts.onStatus(status)
     reported = text
   }
 }

@@ -1,4 +1,5 @@
 // Entry point of /tab/worker.js, which runs in a dedicated Worker: its timers are not throttled in a hidden tab.
+import type { TabChoices } from '../model/tab.ts'
 import type { Logger } from '../util/logger.ts'
 import { fencedWriter, openDatabase, Superseded } from './database.ts'
 import { DownloadCache } from './files.ts'
@@ -16,7 +17,8 @@ const post: PostToPage = (message, transfer = []) => postMessage(message, { tran
 const log: Logger = { debug: () => undefined, info: console.info, warn: console.warn, error: console.error }
 
 let worker: TabWorker | undefined
-let slots = 1
+/** set if the volunteer has changed them since the start */
+let choices: TabChoices | undefined
 
 function end(error?: unknown): void {
   const isClean = error === undefined || error instanceof Superseded
@@ -32,7 +34,6 @@ function reportProgress(share: number): void {
 }
 
 async function start(settings: WorkerSettings): Promise<void> {
-  slots = settings.slots
   reportProgress(0)
   const database = await openDatabase()
   const cache = new DownloadCache(database, settings, reportProgress)
@@ -45,15 +46,14 @@ async function start(settings: WorkerSettings): Promise<void> {
     onStatus: status => post({ kind: 'status', status }),
     onFatal: end
   })
-  // the volunteer may have changed it meanwhile
-  worker.setSlots(slots)
+  worker.choose(choices ?? settings.choices)
 }
 
 addEventListener('message', ({ data }: MessageEvent<ToWorker>) => {
   if (data.kind === 'start') start(data.settings).catch(end)
   else if (data.kind === 'stop') Promise.resolve(worker?.stop()).then(() => end(), end)
   else {
-    slots = data.slots
-    worker?.setSlots(slots)
+    choices = data.choices
+    worker?.choose(choices)
   }
 })

@@ -19,6 +19,7 @@ import { coordinatorDenied } from './owner/restrictions.ts'
 import { onRecall, sendCommit } from './results.ts'
 import type { CoordinatorView, WorkerState, WorkerTurn } from './state.ts'
 import { announceCheckpoints, isPaused } from './checkpoints.ts'
+import { versionOfAgent } from '../model/versions.ts'
 import { knowsOnlyEarlierRules } from '../model/run-rules.ts'
 
 const HEARTBEAT_MS = 3000
@@ -39,6 +40,7 @@ export function onCoordinatorUp(turn: WorkerTurn, peer: string, network?: string
     peer,
     ...(network === undefined || !enforcesQuotas ? {} : { network }),
     hasEarlierRules: knowsOnlyEarlierRules(agent),
+    version: versionOfAgent(agent),
     admitted: false,
     bids: new BoundedMap(MAX_BIDS_PER_COORDINATOR),
     nextHeartbeatMs: turn.now + HEARTBEAT_MS,

@@ -28,7 +28,7 @@ interface EffectServices {
   readonly hook: TaskHook
   readonly log: Logger
   /** awaited between the end of a task and its report */
-  readonly beforeResult?: (result: TaskResult) => Promise<void>
+  readonly beforeResult?: (result: TaskResult, task: LeasedTask) => Promise<void>
   /** needed if the owner's rules can name a price script */
   readonly runPriceScript?: (question: PriceRequest, signal: AbortSignal) => Promise<PriceResponse>
   /** whether an attempt references this blob */
@@ -108,7 +108,7 @@ export class WorkerEffectRunner {
   #runTask(key: string, task: LeasedTask): void {
     const abort = new AbortController()
     const done = this.#services.runner.run(key, task, abort.signal).then(async result => {
-      if (this.#services.beforeResult !== undefined) await this.#services.beforeResult(result)
+      if (this.#services.beforeResult !== undefined) await this.#services.beforeResult(result, task)
       this.#tasks.delete(key)
       this.#services.post({ kind: 'task-done', key, result, content: this.#services.locks.lockedBy(key) })
     })

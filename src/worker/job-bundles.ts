@@ -33,10 +33,21 @@ export interface JobBundle {
   readonly doubt?: number | undefined
 }
 
+/** Calls `fetch`, which gets a task's app or its input. */
+export type Download = (
+  task: Pick<LeasedTask, 'app'>,
+  content: readonly BlobRef[],
+  signal: AbortSignal,
+  fetch: () => Promise<void>
+) => Promise<void>
+
+export const downloadAtOnce: Download = async (_task, _content, _signal, fetch) => await fetch()
+
 /** Fetches content and pins it for `owner` until released. */
 interface SharedContent {
   readonly fetch: (owner: string, coordinator: string, ref: BlobRef, signal: AbortSignal) => Promise<void>
   readonly release: (owner: string) => void
+  readonly download?: Download | undefined
 }
 
 /** Few jobs are active at a time. */
@@ -53,7 +64,7 @@ const SPEC_FACTOR = 3
 const HOST_DISK_FRACTION = 1 / 4
 
 /** The task fields that identify its bundle. */
-type BundleTask = Pick<LeasedTask, 'coordinator' | 'member' | 'charged' | 'spec'>
+type BundleTask = Pick<LeasedTask, 'coordinator' | 'member' | 'charged' | 'spec' | 'app'>
 
 function userOf({ coordinator, member = '' }: BundleTask): string {
   return `${coordinator}/${member}`
@@ -228,7 +239,10 @@ export class JobBundles {
     const excess = specExcess(spec, this.#bounds())
     if (excess !== undefined) throw malformed(excess)
     this.#reserve(key, task, spec.files)
-    for (const file of spec.files) await fetch(file)
+    const { download = downloadAtOnce } = this.#content
+    await download(task, spec.files, signal, async () => {
+      for (const file of spec.files) await fetch(file)
+    })
     return {
       // tasks with one key share a runner, which a recall kills, so derive the key here and scope it to the user
       spec: { ...forThisMachine(spec), bundleKey: `${userOf(task)}/${bundleKey(spec.files)}${generation}` },

@@ -13,6 +13,7 @@ import { priceRules } from './price-rules.ts'
 import { slotFreeAt } from './run-queue.ts'
 import type { CoordinatorView, Machine, WorkerState } from './state.ts'
 import { whyNoContainers, whyNoGpus } from './withheld.ts'
+import type { UpgradeNotice } from './upgrades.ts'
 import { Tally } from './billing/tally.ts'
 
 interface RunningTask {
@@ -63,6 +64,8 @@ export interface WorkerStatus {
   readonly coordinatorDescriptions?: Readonly<Record<string, string>>
   /** set by `nightshift lend`: the only coordinators that it serves */
   readonly lentTo?: readonly string[]
+  /** absent in nodes of earlier releases */
+  readonly upgrades?: readonly UpgradeNotice[]
   readonly today: { readonly earned: string; readonly accepted: number; readonly rejected: number }
   /** accepted results of all time, their run time and their price; absent in nodes of earlier releases */
   readonly total?: { readonly earned: string; readonly accepted: number; readonly runMs: number }

@@ -2,6 +2,7 @@ import type { CoordinatorRecord, Earnings } from './billing/accounts.ts'
 import { DelayedMessages, type LogNote, NodeTurn } from '../kernel/turn.ts'
 import { RateLimiter, type TokenBucket } from '../util/limits/rate.ts'
 import { FairQueue } from '../market/fair-share.ts'
+import type { BundleOffer } from '../model/bundle.ts'
 import { LIMITS } from '../model/limits.ts'
 import type { Hardware, Isolation } from '../model/machine.ts'
 import type { MachineTools } from '../model/machine-tools.ts'
@@ -143,6 +144,9 @@ export interface CoordinatorView {
   nextSettleRequestMs: number
   /** it is of release 0.5 or earlier; see model/run-rules.ts */
   readonly hasEarlierRules?: boolean
+  /** its release of Nightshift, and the download that it offers */
+  readonly version?: string | undefined
+  bundle?: BundleOffer | undefined
   /** the handshake succeeded; until then only receipts are accepted */
   admitted: boolean
   /** why this worker rejected it */

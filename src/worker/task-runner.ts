@@ -28,7 +28,7 @@ import { hex } from '../util/hex.ts'
 import type { Logger } from '../util/logger.ts'
 import { type ContentWait, isBrief, type LeasedTask } from './attempts.ts'
 import { TaskLogBuffer } from './task-log-buffer.ts'
-import { type JobBundle, JobBundles } from './job-bundles.ts'
+import { type Download, downloadAtOnce, type JobBundle, JobBundles } from './job-bundles.ts'
 import { announcementViolation, type TaskBounds } from './leases.ts'
 import type { Admission, SlotOccupancy, AdmissionPermit } from './owner/admission.ts'
 import { waitForGate } from './owner/wait-for-gate.ts'
@@ -66,6 +66,8 @@ interface TaskServices {
   readonly onPause?: (key: string, isPaused: boolean) => void
   /** without it, apps get a `CHECKPOINT_DIR` that is never saved */
   readonly checkpoints?: CheckpointServices
+  /** surrounds each download, so that a tab can show it or ask first */
+  readonly download?: Download
   /** called with content that tasks no longer use */
   readonly onUnused: (content: readonly string[]) => void
 }
@@ -112,6 +114,7 @@ export class TaskRunner {
     })
     this.#bundles = new JobBundles(services.blobs, services.bounds, {
       fetch: async (owner, coordinator, ref, signal) => await this.#fetch(owner, coordinator, ref, signal),
+      download: services.download,
       release: owner => {
         const content = services.locks.lockedBy(owner)
         services.locks.unlock(owner)
@@ -206,13 +209,11 @@ export class TaskRunner {
     return spec.hasSecrets === true ? await this.#services.transport.secrets(coordinator, id.jobId, signal) : {}
   }
 
-  async #fetchInput(
-    key: string,
-    { coordinator, input }: LeasedTask,
-    signal: AbortSignal
-  ): Promise<readonly InputFile[]> {
+  async #fetchInput(key: string, task: LeasedTask, signal: AbortSignal): Promise<readonly InputFile[]> {
+    const { coordinator, input } = task
     if (input.size === 0) return [{ path: 'data.bin', size: 0, content: new Uint8Array() }]
-    await this.#fetch(key, coordinator, input, signal)
+    const { download = downloadAtOnce } = this.#services
+    await download(task, [input], signal, async () => await this.#fetch(key, coordinator, input, signal))
     return await blobInputs([{ path: 'data.bin', ...input }], this.#services.blobs)
   }
 

@@ -1,6 +1,8 @@
 """Renders the tile {"x": …, "y": …} of the Mandelbrot set as raw RGB."""
 import json
 import os
+import struct
+import zlib
 
 params = json.loads(os.environ['APP_PARAMS'])
 with open(os.path.join(os.environ['TASK_DIR'], 'data.bin'), encoding='utf-8') as file:
@@ -35,6 +37,15 @@ def escape(re, im):
     return iterations
 
 
+def png(rgb: bytes, side: int) -> bytes:
+    def block(kind: bytes, data: bytes) -> bytes:
+        return struct.pack('>I', len(data)) + kind + data + struct.pack('>I', zlib.crc32(kind + data))
+
+    lines = b''.join(b'\0' + rgb[at:at + 3 * side] for at in range(0, len(rgb), 3 * side))
+    header = struct.pack('>IIBBBBB', side, side, 8, 2, 0, 0, 0)
+    return b'\x89PNG\r\n\x1a\n' + block(b'IHDR', header) + block(b'IDAT', zlib.compress(lines)) + block(b'IEND', b'')
+
+
 palette = [colour(step) for step in range(iterations + 1)]
 pixels = bytearray()
 scale = WIDTH / (size * tiles)
@@ -45,4 +56,7 @@ for row in range(size):
 
 with open(os.path.join(os.environ['TASK_RESULTS_DIR'], f"tile_{tile['y']}_{tile['x']}.rgb"), 'wb') as file:
     file.write(pixels)
+if params.get('preview'):
+    with open(os.path.join(os.environ['TASK_RESULTS_DIR'], 'preview.png'), 'wb') as file:
+        file.write(png(bytes(pixels), size))
 print(f"tile {tile['x']},{tile['y']}: {size} x {size} pixels")

@@ -39,12 +39,12 @@ export async function createPageServer(init: PageServerInit): Promise<FastifyIns
     if (!limits.admitRequest(reply.raw, hostOfIp(clientOf(raw, isProxy).ip)))
       return await reply.status(429).header('retry-after', '5').send('Too many requests from this address.')
     const [link] = service.invitations.webOrigins()
-    if (link === undefined) return await reply.status(404).header('connection', 'close').send('This page is closed.')
-    if (isUnencrypted && link.startsWith('https:')) return await reply.redirect(`${link}/`)
+    if (isUnencrypted && link?.startsWith('https:') === true) return await reply.redirect(`${link}/`)
     return undefined
   })
-  server.addHook('onSend', async ({ raw }, _, payload) => {
-    if (Buffer.isBuffer(payload)) limits.chargeBytes(hostOfIp(clientOf(raw, isProxy).ip), payload.length)
+  server.addHook('onSend', async ({ raw }, reply, payload) => {
+    const bytes = Buffer.isBuffer(payload) ? payload.length : Number(reply.getHeader('content-length') ?? 0)
+    if (raw.method !== 'HEAD') limits.chargeBytes(hostOfIp(clientOf(raw, isProxy).ip), bytes)
   })
   pageRoutes(server, service, files)
   serveWebSockets(server, init)

@@ -1,3 +1,5 @@
+import { createReadStream } from 'node:fs'
+import { stat } from 'node:fs/promises'
 import { gzipSync } from 'node:zlib'
 import type { FastifyInstance, FastifyReply } from 'fastify'
 import MarkdownIt from 'markdown-it'
@@ -12,9 +14,14 @@ const VIEW_MS = 1000
 const INDEX = '/lab-page/index.html'
 const FRAME = '/tab/frame.html'
 
-/** Images would tell other sites who visits. The lab's name is the page's only top-level heading. */
+/** Images would tell other sites who visits, so they become links. The lab's name is the page's only top-level heading. */
 function renderMarkdown(text: string): string {
-  const markdown = new MarkdownIt({ html: false, linkify: true }).disable('image')
+  const markdown = new MarkdownIt({ html: false, linkify: true })
+  const { escapeHtml } = markdown.utils
+  markdown.renderer.rules['image'] = (tokens, i) => {
+    const [url, text] = [escapeHtml(String(tokens[i]?.attrGet('src'))), escapeHtml(tokens[i]?.content || 'picture')]
+    return `<a href="${url}" target="_blank" rel="noopener noreferrer">${text}</a>`
+  }
   const tokens = markdown.parse(text, {})
   for (const token of tokens) if (token.tag === 'h1') token.tag = 'h2'
   // a link that replaced the page would end the lending
@@ -25,7 +32,7 @@ function renderMarkdown(text: string): string {
 
 /** The page, its data and the files of the tab's worker. No route takes input. */
 export function pageRoutes(server: FastifyInstance, service: Service, files: PageFiles): void {
-  const { invitations, page, coordinator } = service
+  const { invitations, page, coordinator, people } = service
   let about = { source: '', html: '' }
   const viewNow = (): LabView => {
     const [newest] = invitations.forWeb()
@@ -40,6 +47,10 @@ export function pageRoutes(server: FastifyInstance, service: Service, files: Pag
       invitation: newest.invitation,
       invitationId: newest.id,
       spending: newest.spending,
+      hasMembers: people.users().length > 1 || invitations.list().some(({ spending, revoked }) => spending && !revoked),
+      news: page.settings.news,
+      picture: page.settings.picture,
+      download: page.bundle(),
       origins: invitations.webOrigins(),
       build: files.build
     }
@@ -53,6 +64,7 @@ export function pageRoutes(server: FastifyInstance, service: Service, files: Pag
     return (cached = { at: performance.now(), view, file })
   }
   const { escapeHtml } = new MarkdownIt().utils
+  const isClosed = (): boolean => invitations.webOrigins().length === 0
 
   server.addHook('onRequest', async (_, reply) => {
     void reply.headers({
@@ -62,18 +74,37 @@ export function pageRoutes(server: FastifyInstance, service: Service, files: Pag
       'x-content-type-options': 'nosniff'
     })
   })
+  server.addHook('onRequest', async ({ routeOptions: { url = '' } }, reply) => {
+    const isForExport = url === '/' || url.startsWith('/lab-page/') || url === '/tab/lender.js'
+    return isForExport || !isClosed() ? undefined : await reply.status(404).send('This page is closed.')
+  })
   server.get('/', async (_, reply) => {
+    // an exported key names its lab by an invitation, even an ended one
+    const ended = isClosed() ? invitations.list().findLast(({ web }) => web !== undefined) : undefined
     const html = String((await files.get(INDEX)).content)
       .replaceAll('{{build}}', files.build)
-      .replaceAll('{{name}}', () => escapeHtml(recent().view.name))
-    return await reply.type('text/html; charset=utf-8').send(html)
+      .replaceAll('{{ended}}', ended?.invitation ?? '')
+      .replaceAll('{{name}}', () => escapeHtml(ended?.name ?? recent().view.name))
+    return await reply
+      .status(ended === undefined ? 200 : 404)
+      .type('text/html; charset=utf-8')
+      .send(html)
   })
   server.get('/lab.json', async (_, reply) => await sendFile(reply, recent().file))
+  for (const what of ['picture', 'download'] as const)
+    server.get(`/${what}`, async (_, reply) => {
+      const { sha256, type }: { sha256?: string; type?: string } = page.settings[what] ?? {}
+      const file = page.fileOf(sha256 ?? 'none')
+      const { size } = (await stat(file).catch(() => undefined)) ?? {}
+      if (size === undefined) return await reply.status(404).send()
+      void reply.headers({ 'content-type': type ?? 'application/gzip', 'content-length': size })
+      return await reply.send(createReadStream(file))
+    })
   for (const path of files.paths().filter(path => path !== INDEX))
     server.get<{ Querystring: { v?: string } }>(path, async ({ query }, reply) => {
       if (query.v === files.build) void reply.header('cache-control', 'public, max-age=31536000, immutable')
-      // An open page of another build would run a mix of both.
-      else if (query.v !== undefined) return await reply.status(410).send()
+      // An open page of another build would run a mix of both. It needs the frame to finish its tasks.
+      else if (query.v !== undefined && path !== FRAME) return await reply.status(410).send()
       if (path === FRAME) void reply.header('content-security-policy', FRAME_POLICY)
       return await sendFile(reply, await files.get(path))
     })
@@ -94,7 +125,7 @@ function pagePolicy(origins: readonly string[]): string {
     "worker-src 'self'",
     "frame-src 'self'",
     "style-src 'self'",
-    "img-src 'self'",
+    "img-src 'self' data:",
     ["connect-src 'self'", ...sockets].join(' '),
     "base-uri 'none'",
     "form-action 'none'",

@@ -14,8 +14,8 @@ import type { PageFiles } from './files.ts'
 type Route = WebProtocol | 'proxy'
 
 /**
- * The lab's public page and the WebSockets of its tabs, on the coordinator's libp2p port. It is open while an
- * invitation for the web is valid. Its servers are built at their first connection: most nodes never need them.
+ * The lab's public page and the WebSockets of its tabs, on the coordinator's libp2p port. It is open from the
+ * first invitation for the web. Its servers are built at their first connection: most nodes never need them.
  */
 export class WebPort implements WebHandler {
   readonly #access: RemoteAccess

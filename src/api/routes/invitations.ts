@@ -40,13 +40,14 @@ const CodeLogin = Type.Object({
 const Login = Type.Object({ user: Type.String(), key: Type.String() })
 
 /** Invitations for volunteers, and one-time login codes. */
-export function invitationRoutes(server: Routes, { invitations }: Service): void {
+export function invitationRoutes(server: Routes, { invitations, page }: Service): void {
   const admins = { isForAdmins: true }
   const anyone = { isPublic: true, rateLimit: { max: 30 } }
   server.post(
     '/invitations',
     { config: admins, schema: { summary: 'Invite volunteers: "nightshift lend INVITATION"', body: NewInvitation } },
-    async ({ body }) => await invitations.create({ ...body, addresses: multiaddrsOf(body.addresses) })
+    async ({ body }) =>
+      await invitations.create({ ...body, addresses: multiaddrsOf(body.addresses) }).finally(() => page.tellWorkers())
   )
   server.get('/invitations', { config: admins, schema: { summary: 'Invitations' } }, async () => ({
     invitations: invitations.list()
@@ -56,6 +57,7 @@ export function invitationRoutes(server: Routes, { invitations }: Service): void
     { config: admins, schema: { summary: 'Revoke an invitation', params: ById } },
     async ({ params: { id } }) => {
       await invitations.revoke(id)
+      page.tellWorkers()
       return { revoked: id }
     }
   )

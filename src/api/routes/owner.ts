@@ -15,6 +15,7 @@ export function ownerRoutes(server: FastifyInstance, node: WorkerNode): void {
   }
   server.get('/v1/owner/days', async () => ({ days: node.daysOfWork() }))
   server.get('/v1/owner/history', async () => ({ jobs: node.history() }))
+  server.get('/v1/owner/preview', async () => ({ preview: node.preview() }))
   server.get('/v1/owner/memory', async () => ({ usedBytes: await ownMemoryBytes() }))
   server.get('/v1/owner/settings', async () => ({
     settings: await readRawSettings(file()),

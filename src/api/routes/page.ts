@@ -1,14 +1,18 @@
 import { Type } from '@sinclair/typebox'
-import { MAX_ABOUT_CHARS, MAX_TITLE_CHARS, type PageSettings } from '../../model/lab-page.ts'
+import { MAX_ABOUT_CHARS, MAX_NEWS_CHARS, MAX_TITLE_CHARS, type PageSettings } from '../../model/lab-page.ts'
 import type { Service } from '../../service/service.ts'
 import { ById, type Routes } from './common-schemas.ts'
 
 const closed = { additionalProperties: false }
 const About = Type.Object({ about: Type.String({ maxLength: MAX_ABOUT_CHARS, description: 'Markdown' }) }, closed)
 const Title = Type.Object(
-  { title: Type.Optional(Type.String({ maxLength: MAX_TITLE_CHARS, description: "default: the job's name" })) },
+  { title: Type.Optional(Type.String({ maxLength: MAX_TITLE_CHARS, description: "default: the app's name" })) },
   closed
 )
+const News = Type.Object({ text: Type.String({ maxLength: MAX_NEWS_CHARS }) }, closed)
+const sha256 = Type.String({ pattern: '^[0-9a-f]{64}$', description: 'as PUT /content has answered' })
+const Picture = Type.Object({ sha256, title: Type.Optional(Type.String({ maxLength: MAX_TITLE_CHARS })) }, closed)
+const Download = Type.Object({ sha256, name: Type.String(), url: Type.Optional(Type.String()) }, closed)
 
 export interface PageStatus extends PageSettings {
   /** absent while no invitation for the web is valid */
@@ -41,6 +45,32 @@ export function pageSettingsRoutes(server: Routes, { page, invitations }: Servic
     { config, schema: { summary: "Erase a volunteer's or a team's name", params: ById } },
     async ({ params }) => await after(page.erase(params.id))
   )
+  server.post(
+    '/page/news',
+    { config, schema: { summary: 'Add dated news to the public page', body: News } },
+    async ({ body }) => await after(page.addNews(body.text))
+  )
+  server.delete(
+    '/page/news/:id',
+    { config, schema: { summary: 'Remove news by its position; 1 is the newest', params: ById } },
+    async ({ params }) => await after(page.removeNews(params.id))
+  )
+  server.put(
+    '/page/picture',
+    { config, schema: { summary: 'Show a picture on the public page', body: Picture } },
+    async ({ body }) => await after(page.setPicture(body.sha256, body.title))
+  )
+  server.put(
+    '/page/download',
+    { config, schema: { summary: 'Offer a bundle on the public page', body: Download } },
+    async ({ body }) => await after(page.setDownload(body))
+  )
+  for (const what of ['picture', 'download'] as const)
+    server.delete(
+      `/page/${what}`,
+      { config, schema: { summary: `Take the ${what} off the public page` } },
+      async () => await after(page.remove(what))
+    )
   for (const [method, isIn] of [
     ['PUT', true],
     ['DELETE', false]

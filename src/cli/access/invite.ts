@@ -74,6 +74,7 @@ function explainLink({ name, id }: InvitationView): void {
   say(`Pass this link on, or publish it. On that page, anyone can lend a browser tab or a Linux machine to ${name}.`)
   say('  nightshift page about FILE      describe your work, in Markdown')
   say("  nightshift page show JOB        show a job's progress")
+  say('  nightshift page download FILE   offer Linux volunteers what "nightshift bundle" makes')
   say(
     `It gives no access to files. "nightshift invite revoke ${id}" ends this invitation; the page closes with the last.`
   )
@@ -143,7 +144,7 @@ async function revoke(id: string, { data, output }: CommandOptions): Promise<voi
   const page =
     pageOpenBy.length > 0
       ? `  the public page stays open until these are revoked too: ${pageOpenBy.join(', ')}`
-      : '  the public page is closed: until the next "invite --web", tabs cannot reconnect or export their keys'
+      : '  the public page is closed: until the next "invite --web", tabs cannot reconnect, but can export their keys'
   printResult(
     output,
     { revoked: id, ...(pageOpenBy.length < before.length && { pageOpenBy }) },

@@ -1,5 +1,5 @@
 import type { Command } from 'commander'
-import { applyLending, findBorrower, requireFreeWorker, runningWorkerStatus } from '../../cluster/lender.ts'
+import { applyLending, findBorrower, isOutdated, requireFreeWorker, runningWorkerStatus } from '../../cluster/lender.ts'
 import { localWorkerStatus } from '../../cluster/own-machine.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { coordinatorLabel, publicNameOf } from '../../model/invitation.ts'
@@ -76,6 +76,8 @@ async function lend(given: string | undefined, command: LendCommand): Promise<vo
     ...lending.coordinators.flatMap(borrower => borrowerLines(borrower, status)),
     // Without any consent, the lines above have said so.
     ...containerNotice(hasConsent ? status : { ...status, containersRefused: undefined }),
+    isOutdated(await runningWorkerStatus()) &&
+      '  its service runs an earlier release from elsewhere; "nightshift service install worker" changes that',
     status.reason !== undefined && `  right now: ${reasonText(status.reason)}`,
     '',
     '  nightshift status                  what runs, your limits and your earnings',
@@ -90,9 +92,10 @@ async function lend(given: string | undefined, command: LendCommand): Promise<vo
 }
 
 async function announceStart(isRenamed: boolean): Promise<void> {
-  const isBusy = ((await runningWorkerStatus())?.running.length ?? 0) > 0
-  if (!isBusy) say('starting …')
-  else if (isRenamed) say('a new name restarts the worker; its running tasks get half a minute to finish …')
+  const status = await runningWorkerStatus()
+  if ((status?.running.length ?? 0) === 0) say('starting …')
+  else if (isRenamed || isOutdated(status))
+    say('a new name or release restarts the worker; its running tasks get half a minute to finish …')
 }
 
 async function currentLending(): Promise<Lending> {

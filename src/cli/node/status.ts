@@ -1,5 +1,6 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Command } from 'commander'
+import { TRUST_NOTICE } from '../../model/bundle.ts'
 import { asNightshiftError } from '../../model/errors.ts'
 import { coordinatorLabel } from '../../model/invitation.ts'
 import type { Reachability } from '../../model/machine.ts'
@@ -133,6 +134,7 @@ export function workerLines(status: WorkerStatus, now: number): string[] {
       `other programs take ${Math.round(seen.otherLoad)} %${seen.onBattery ? ', on battery' : ''}`,
     `  coordinators: ${coordinatorsText(status)}`,
     ...standingLines(status, now),
+    ...upgradeLines(status),
     `  running: ${running.length === 0 ? 'nothing' : counted(running.length, 'task')}` +
       (status.queued > 0 ? `, ${status.queued} more wait` : '')
   )
@@ -181,6 +183,16 @@ function standingLines({ coordinators, coordinatorNames = {} }: WorkerStatus, no
       texts.push(`a result was rejected ${formatDuration(now - last.at)} ago: ${last.reason.text}`)
     return texts.map(text => colours.yellow(`    at ${coordinatorLabel(peer, coordinatorNames[peer])}, ${text}`))
   })
+}
+
+function upgradeLines({ upgrades = [], coordinatorNames = {} }: WorkerStatus): readonly string[] {
+  return upgrades.flatMap(({ coordinator, version, lines }) => [
+    colours.yellow(
+      `  ${coordinatorLabel(coordinator, coordinatorNames[coordinator])} has the later release ${version}`
+    ),
+    lines.length === 0 ? '    ask the lab for its download' : `    ${TRUST_NOTICE} To upgrade, paste:`,
+    ...lines.map(line => `      ${line}`)
+  ])
 }
 
 function limitsText({ rules, seen }: WorkerStatus): string {

@@ -1,5 +1,5 @@
 import { reason, type Reason } from '../../model/reasons.ts'
-import { MAX_RESTRICTIONS, type Restriction } from '../../model/restriction.ts'
+import { ALL_JOBS, MAX_RESTRICTIONS, type Restriction } from '../../model/restriction.ts'
 import { bansOf, type Exclusion } from '../../verification/worker-reputation.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
@@ -9,6 +9,8 @@ import { determinismOf } from '../../model/job-comparison.ts'
 
 // Bans and exclusions, as the scheduler, the operator and the worker see them. An exclusion is no penalty: it keeps a
 // machine from work for which it would not be paid.
+
+const DISMISSAL = reason('DISMISSED', 'its operator has dismissed this worker')
 
 /** An exclusion lapses when anything changes that could have caused it. */
 export function exclusionTerms({ record: { user, spec }, appClass, needs }: Job): string {
@@ -63,15 +65,17 @@ export function restrictionsOf(state: CoordinatorState, worker: string, now: num
   return [...bans, ...exclusions].slice(0, MAX_RESTRICTIONS)
 }
 
-/** Sends a worker its restrictions if they have changed. Workers of earlier releases ignore the message. */
+/** Sends a worker its restrictions, and the lab's bundle, if they have changed. Workers of earlier releases ignore the message. */
 export function tellRestrictions(turn: Turn, peer: string): void {
   const worker = turn.state.workers.get(peer)
   if (worker?.connected !== true) return
   const restrictions = [...restrictionsOf(turn.state, peer, turn.now)]
-  const told = restrictions.length === 0 ? undefined : JSON.stringify(restrictions)
+  if (turn.state.dismissed.has(peer)) restrictions.unshift({ reason: DISMISSAL, scope: ALL_JOBS })
+  const standing = { restrictions: restrictions.slice(0, MAX_RESTRICTIONS), bundle: turn.state.bundle }
+  const told = restrictions.length === 0 && standing.bundle === undefined ? undefined : JSON.stringify(standing)
   if (told === worker.toldRestrictions) return
   worker.toldRestrictions = told
-  turn.send(peer, { standing: { restrictions } })
+  turn.send(peer, { standing })
 }
 
 /** A smaller correction of the clock does not matter to a ban. */

@@ -74,7 +74,10 @@ export const SERVICE_SCHEMAS = {
     about: text,
     jobs: list(object({ id: text, title: text })),
     hidden: list(text),
-    allowed: list(text)
+    allowed: list(text),
+    news: optional(list(object({ at: number, text }))),
+    picture: optional(object({ sha256: text, type: text, title: text })),
+    download: optional(object({ name: text, sha256: text, url: optional(text) }))
   }),
   'peer-api': object({ name: optional(text), description: optional(text) }),
   'ended-token': number,

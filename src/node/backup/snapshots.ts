@@ -15,7 +15,7 @@ const SNAPSHOTS_DIR = 'snapshots'
 /** A snapshot that its `backup` command has not removed after this long is abandoned. */
 const ABANDONED_MS = 24 * 3_600_000
 /** Besides the database and the blobs. The rest is scratch space, or is rebuilt like the mirror. */
-const KEPT_DIRECTORIES = ['lent', 'uploads', 'archive', 'logs']
+const KEPT_DIRECTORIES = ['lent', 'uploads', 'archive', 'logs', 'page']
 /** Files that describe the running process. */
 const PROCESS_FILE = /^(api\.json|node\.log.*)$/
 const BLOB_CONCURRENCY = 16

@@ -1,3 +1,4 @@
+import { isValidOffer } from '../../model/bundle.ts'
 import { recordOf } from '../billing/accounts.ts'
 import type { Reason } from '../../model/reasons.ts'
 import type { Draw, HeartbeatAck, RevealRequest, Standing } from '../../protocol/control.ts'
@@ -163,7 +164,8 @@ function drawKey(coordinator: string, merkleRoot: Uint8Array): string {
 }
 
 /** Keeps a coordinator's bans and exclusions of this worker for its owner. Nothing else depends on them. */
-export function onStanding(view: CoordinatorView, { restrictions }: Standing): void {
+export function onStanding(view: CoordinatorView, { restrictions, bundle }: Standing): void {
+  view.bundle = bundle !== undefined && isValidOffer(bundle) ? bundle : undefined
   view.restrictions = restrictions.map(({ reason, scope, until }) => ({
     reason: reasonFromWire(reason),
     scope: inOneLine(scope),

@@ -107,3 +107,10 @@ export async function prependToRunner(tab: Tab, name: string, code: string): Pro
     }
   })`)
 }
+
+/** Presses the page's button, and reads the file that it offers. */
+export const EXPORT_KEY = `new Promise(resolve => {
+  URL.createObjectURL = file => (resolve(file.text()), '#')
+  HTMLAnchorElement.prototype.click = () => undefined
+  document.getElementById('export').click()
+})`

@@ -1,5 +1,5 @@
 import { execFile, spawnSync } from 'node:child_process'
-import { cp, mkdir, readFile, writeFile } from 'node:fs/promises'
+import { cp, mkdir, readdir, readFile, writeFile } from 'node:fs/promises'
 import { availableParallelism } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
@@ -9,6 +9,7 @@ import type { JobView } from '../../../src/model/job.ts'
 import { until } from '../../support/command.ts'
 import { whyNoNetworks } from '../../support/netns.ts'
 import { UserMachines } from '../../support/user-machines.ts'
+import { ROOT } from '../../upgrade/releases.ts'
 import type { Browser, BrowserHost } from './browser.ts'
 import { openChromium } from './chromium.ts'
 import { openFirefox } from './firefox.ts'
@@ -23,6 +24,16 @@ type Host = `host${number}`
 /** False where `scripts/prerequisites` could not provide namespaces, or one of these programs. */
 export async function canBrowse(...programs: readonly string[]): Promise<boolean> {
   return programs.every(name => spawnSync('which', [name]).status === 0) && (await whyNoNetworks()) === undefined
+}
+
+/** Installs the package as a user would, and returns its directory. */
+export async function installPackage(dir: string): Promise<string> {
+  // Skip the prepack build, because other tests are using dist/.
+  await run('npm', ['pack', '--ignore-scripts', '--silent', '--pack-destination', dir], { cwd: ROOT })
+  const [release = ''] = await readdir(dir)
+  const install = ['install', '--global', '--ignore-scripts', '--offline', '--prefix', 'prefix', `./${release}`]
+  await run('npm', install, { cwd: dir })
+  return join(dir, 'prefix/lib/node_modules/nightshift')
 }
 
 /** A lab with a public page over plain HTTP, and volunteers at addresses of their own. */
@@ -41,8 +52,7 @@ export class WebLab {
   static async start(installation?: string): Promise<WebLab> {
     const lab = new WebLab(await UserMachines.make({ installation }))
     try {
-      lab.machines.start('exec nightshift coordinator --no-dht --no-mdns --no-containers >coordinator.log 2>&1')
-      await until(async () => (await lab.machines.run('nightshift node list')).code === 0)
+      await lab.startCoordinator()
       const { link, invitation } = await lab.json<{ link: string; invitation: string }>('invite --web')
       lab.link = link
       lab.#invitation = invitation
@@ -51,6 +61,11 @@ export class WebLab {
       await lab.close()
       throw error
     }
+  }
+
+  async startCoordinator(program = 'nightshift'): Promise<void> {
+    this.machines.start(`exec ${program} coordinator --no-dht --no-mdns --no-containers >>coordinator.log 2>&1`)
+    await until(async () => (await this.machines.run('nightshift node list')).code === 0)
   }
 
   async json<T>(command: string, on: Host | 'laptop' = 'laptop'): Promise<T> {

@@ -1,17 +1,22 @@
-import { execFile } from 'node:child_process'
-import { mkdtemp, readdir, rm, writeFile } from 'node:fs/promises'
+import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { promisify } from 'node:util'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { BalanceView } from '../../../src/api/routes/wallet.ts'
 import type { JobView } from '../../../src/model/job.ts'
 import { until } from '../../support/command.ts'
-import { ROOT } from '../../upgrade/releases.ts'
-import { type Browser, type BrowserHost, lend, peerOf, prependToRunner, stop, type Tab, totalsOf } from './browser.ts'
-import { type BrowserName, BROWSERS, WebLab } from './lab.ts'
-
-const run = promisify(execFile)
+import {
+  type Browser,
+  type BrowserHost,
+  EXPORT_KEY,
+  lend,
+  peerOf,
+  prependToRunner,
+  stop,
+  type Tab,
+  totalsOf
+} from './browser.ts'
+import { type BrowserName, BROWSERS, installPackage, WebLab } from './lab.ts'
 
 /** The primes below 100,000, 200,000 and so on, from OEIS A000720. */
 const PRIME_COUNTS = [9592, 17_984, 25_997, 33_860, 41_538, 49_098, 56_543, 63_951]
@@ -27,12 +32,6 @@ const FORGERY = `{
   }
 }`
 const DOWNLOADS = `performance.getEntriesByType('resource').map(({ name }) => new URL(name).pathname)`
-/** Presses the page's button, and reads the file that it offers. */
-const EXPORT_KEY = `new Promise(resolve => {
-  URL.createObjectURL = file => (resolve(file.text()), '#')
-  HTMLAnchorElement.prototype.click = () => undefined
-  document.getElementById('export').click()
-})`
 
 interface Visitor {
   readonly name: BrowserName
@@ -50,12 +49,7 @@ export function testLending(names: readonly BrowserName[]): void {
 
   beforeAll(async () => {
     dir = await mkdtemp(join(tmpdir(), 'nightshift-install-'))
-    // Skip the prepack build, because other tests are using dist/.
-    await run('npm', ['pack', '--ignore-scripts', '--silent', '--pack-destination', dir], { cwd: ROOT })
-    const [release = ''] = await readdir(dir)
-    const install = ['install', '--global', '--ignore-scripts', '--offline', '--prefix', 'prefix', `./${release}`]
-    await run('npm', install, { cwd: dir })
-    lab = await WebLab.start(join(dir, 'prefix/lib/node_modules/nightshift'))
+    lab = await WebLab.start(await installPackage(dir))
     for (const name of names) {
       const host = await lab.addHost()
       const browser = lab.own(BROWSERS[name](host))

@@ -1,8 +1,8 @@
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
-import { mkdir, writeFile } from 'node:fs/promises'
+import { mkdir, readdir, readFile, writeFile } from 'node:fs/promises'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
-import { spawn } from 'node:child_process'
+import { execFileSync, spawn } from 'node:child_process'
 import { join } from 'node:path'
 import { AxeBuilder } from '@axe-core/playwright'
 import { multiaddr } from '@multiformats/multiaddr'
@@ -25,6 +25,7 @@ import { API_PROTOCOL } from '../../../src/network/api-stream.ts'
 import type { CoordinatorAccess } from '../../../src/coordinator/access/coordinator-access.ts'
 
 const NGINX = join(ROOT, 'node_modules/.cache/nightshift/nginx/usr/sbin/nginx')
+const PICTURE = join(ROOT, 'docs/pictures/job.webp')
 const MARKUP = '<img src=x onerror=alert(1)>'
 
 describe("a lab's public page", () => {
@@ -106,12 +107,8 @@ describe("a lab's public page", () => {
     expect(await run('invite', 'revoke', second.id)).toEqual({ revoked: second.id, pageOpenBy: [made.id] })
     expect((await fetch(link)).status).toBe(200)
     expect(await run('invite', 'revoke', made.id)).toEqual({ revoked: made.id, pageOpenBy: [] })
-    expect(
-      await fetch(link).then(
-        ({ status }) => status,
-        () => 404
-      )
-    ).toBe(404)
+    for (const path of ['', 'lab.json', 'picture', 'tab/worker.js']) expect((await fetch(link + path)).status).toBe(404)
+    expect(await upgradeStatus(link, { origin: `http://127.0.0.1:${port}` })).toBe(403)
     const refused = await nightshift('invite', '--url', 'https://lab.example/lend', '--data', node.dataDir)
     expect(refused.stderr).toContain('NS_E_USAGE')
   })
@@ -130,6 +127,11 @@ describe("a lab's public page", () => {
     await writeFile(about, Buffer.from(`\uFEFF${markdown}`, 'utf16le'))
     await run('page', 'about', about)
     await run('page', 'show', shown, '--title', `Melt ${MARKUP}`)
+
+    await run('page', 'news', 'to be removed')
+    await run('page', 'news', `New ${MARKUP}`)
+    await run('page', 'news', '2', '--remove')
+    await run('page', 'picture', PICTURE, '--title', MARKUP)
 
     await node.stop('SIGKILL')
     await startLab([], port)
@@ -151,7 +153,15 @@ describe("a lab's public page", () => {
     await page.getByRole('cell', { name: MARKUP }).waitFor()
     expect(await page.getByRole('heading', { level: 1 }).textContent()).toBe(`Glacier ${MARKUP}`)
     expect(await page.locator('#about em').textContent()).toBe('model')
-    expect(await page.locator('img, a[href^="javascript"]').count()).toBe(0)
+    expect(await page.locator(':not(figure) > img, figcaption *, a[href^="javascript"]').count()).toBe(0)
+    expect(await page.locator('#news li div').allTextContents()).toEqual([`New ${MARKUP}`])
+    await until(async () => await page.locator('#picture img').evaluate((it: HTMLImageElement) => it.naturalWidth > 0))
+    const sizes = await page.evaluate(() =>
+      performance
+        .getEntries()
+        .map(it => (it.name.includes('/picture') ? 0 : ((it as PerformanceResourceTiming).decodedBodySize ?? 0)))
+    )
+    expect(sizes.reduce((sum, size) => sum + size)).toBeLessThan(200 * 1024)
     expect(await page.locator('#about a').getAttribute('target')).toBe('_blank')
     expect(await page.getByRole('button', { name: 'Lend this computer' }).isEnabled()).toBe(true)
     for (const width of [1280, 360]) {
@@ -165,6 +175,47 @@ describe("a lab's public page", () => {
     await run('page', 'hide', MARKUP.toUpperCase())
     await until(async () => (await labAt(link)).contributors.length === 0)
     expect((await labAt(link)).teams).toHaveLength(1)
+  })
+
+  it('serves only pictures and bundles, and titles a job by its app', async () => {
+    const { node, run, invite, api } = await startLab()
+    const { link } = await invite('--web')
+    const refusal = async (...args: string[]) => (await run<{ error?: { code: string } }>('page', ...args)).error?.code
+    const file = async (name: string, content: string | Buffer): Promise<string> => {
+      await writeFile(join(nodes.dir, name), content)
+      return join(nodes.dir, name)
+    }
+    const picture = await readFile(PICTURE)
+    const svg = await file('a.png', '<svg xmlns="http://www.w3.org/2000/svg"><script>alert(1)</script></svg>')
+    expect(await refusal('picture', svg)).toBe('NS_E_USAGE')
+    expect(await refusal('picture', await file('b.webp', Buffer.concat([picture], 3e6)))).toBe('NS_E_USAGE')
+    expect(await refusal('picture', join(nodes.dir, 'missing'))).toBe('NS_E_INPUT_UNREADABLE')
+    expect(await refusal('picture')).toBe('NS_E_USAGE')
+    expect(await refusal('news', '1', '--remove')).toBe('NS_E_USAGE')
+    expect(await refusal('download', PICTURE)).toBe('NS_E_INPUT_UNREADABLE')
+    await run('page', 'picture', PICTURE)
+    const served = await fetch(`${link}picture`)
+    expect(served.headers.get('content-type')).toBe('image/webp')
+    expect(Buffer.from(await served.arrayBuffer()).equals(picture)).toBe(true)
+    await run('page', 'picture', '--remove')
+    expect((await fetch(`${link}picture`)).status).toBe(404)
+    expect(await readdir(join(node.dataDir, 'page'))).toEqual([])
+
+    const name = 'nightshift-9.0.0-linux-x64'
+    await mkdir(join(nodes.dir, name))
+    await file(`${name}/install`, '')
+    execFileSync('tar', ['-czf', 'renamed.tgz', name], { cwd: nodes.dir })
+    const [bundle, url] = [join(nodes.dir, 'renamed.tgz'), 'https://lab.example/get?a=1&b=2']
+    for (const bad of ["https://lab.example/'; id #", 'file:///etc/passwd', 'https://lab.example/\n'])
+      expect(await refusal('download', bundle, '--url', bad), bad).toBe('NS_E_USAGE')
+    await run('page', 'download', bundle, '--url', url)
+    const job = await submitNoops(api, 1)
+    await run('page', 'show', job)
+    await until(async () => (await labAt(link)).jobs.length === 1)
+    const [sha256] = execFileSync('sha256sum', [bundle], { encoding: 'utf8' }).split(' ')
+    const { app } = await run<{ app: string }>('job', 'describe', job)
+    expect(await labAt(link)).toMatchObject({ download: { name, url, sha256 }, jobs: [{ title: app.split('@')[0] }] })
+    expect((await fetch(`${link}download`)).status).toBe(404)
   })
 
   it('is served with TLS, and sends plain HTTP there', async () => {

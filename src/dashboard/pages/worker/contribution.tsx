@@ -1,3 +1,4 @@
+import type { Preview } from '../../../model/tab.ts'
 import type { JobOfWork } from '../../../node/work-history.ts'
 import type { CurrentJob } from '../../../worker/current-work.ts'
 import type { WorkerStatus } from '../../../worker/reports.ts'
@@ -13,6 +14,7 @@ export function Contribution({ status }: { status: WorkerStatus }) {
   const { jobs = [], running, total = { earned: '0', accepted: 0, runMs: 0 }, today } = status
   const history = useApiQuery<{ jobs: readonly JobOfWork[] }>('/v1/owner/history', 5000).data?.jobs ?? []
   const commands = running.filter(task => !jobs.some(job => isSameJob(job, task)))
+  const { preview } = useApiQuery<{ preview?: Preview }>('/v1/owner/preview', 3000).data ?? {}
   const [last] = history
   return (
     <section className="night" aria-labelledby="headline">
@@ -25,7 +27,11 @@ export function Contribution({ status }: { status: WorkerStatus }) {
               : slotsText(status)}
           </p>
         </div>
-        <House status={status} />
+        {preview === undefined ? (
+          <House status={status} />
+        ) : (
+          <img src={preview.url} alt={`Your latest result: ${preview.app}, part ${count(preview.chunk + 1)}`} />
+        )}
       </div>
       {jobs.length + commands.length > 0 && (
         <ul className="night-jobs" aria-label="Running now">
@@ -72,6 +78,8 @@ export function Contribution({ status }: { status: WorkerStatus }) {
     </section>
   )
 }
+
+const seconds = (ms: number): string => duration(Math.max(1, Math.round(ms / 1000)) * 1000)
 
 type JobKey = Pick<CurrentJob, 'coordinator' | 'job'>
 const isSameJob = (a: JobKey, b: JobKey): boolean => a.coordinator === b.coordinator && a.job === b.job
@@ -142,8 +150,8 @@ function Job({ job, status, before }: { job: CurrentJob; status: WorkerStatus; b
         )}
         <span>
           Here: {count(finished)} finished, {count(tasks.length)} running
-          {tasks.length > 0 &&
-            ` for ${duration(Math.max(1000, ...tasks.map(({ runningMs }) => Math.round(runningMs / 1000) * 1000)))}`}
+          {tasks.length > 0 && ` for ${seconds(Math.max(...tasks.map(({ runningMs }) => runningMs)))}`}
+          {before !== undefined && finished > 0 && `; one takes about ${seconds(before.runMs / before.tasks)}`}
         </span>
       </p>
     </li>

@@ -1,7 +1,9 @@
 import type { ReactNode } from 'react'
+import { TRUST_NOTICE } from '../../../model/bundle.ts'
 import { describeRestriction, type Restriction } from '../../../model/restriction.ts'
 import type { WorkerStatus } from '../../../worker/reports.ts'
 import { countOf, moment, type Tone } from '../../format.ts'
+import { Command } from '../../parts/command.tsx'
 import { Notice, sentence } from '../../parts/states.tsx'
 import { labName } from './wording.ts'
 
@@ -10,6 +12,16 @@ export function WorkerWarnings({ status }: { status: WorkerStatus }) {
   const { coordinators, containersRefused, containersUnenforced, gpusRefused, today } = status
   return (
     <>
+      {status.upgrades?.map(({ coordinator, version, lines }) => (
+        <Notice
+          key={coordinator}
+          tone="waiting"
+          title={`${labName(status, coordinator)} has the later release ${version}`}
+        >
+          {lines.length === 0 ? 'Ask the lab for its download.' : `${TRUST_NOTICE} To upgrade, paste:`}
+          {lines.length > 0 && <Command text={lines.join('\n')} />}
+        </Notice>
+      ))}
       {coordinators.flatMap(({ peer, restrictions = [] }) =>
         restrictions.map((restriction, i) => (
           <Restricted key={`${peer} ${i}`} lab={labName(status, peer)} restriction={restriction} />
