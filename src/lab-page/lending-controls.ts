@@ -1,9 +1,17 @@
 import type { LabView } from '../model/lab-page.ts'
-import { NO_TOTALS, savedTotals, type TabChoices, type TabLending, type TabStatus, TOTALS_KEY } from '../model/tab.ts'
+import {
+  NO_TOTALS,
+  savedTotals,
+  type TabChoices,
+  type TabLending,
+  type TabStatus,
+  type TabTotals,
+  TOTALS_KEY
+} from '../model/tab.ts'
 import { byId, setText } from './dom.ts'
 import { BUILD, exportKey, loadLender, persistKey } from './key.ts'
 import { showLabFigures } from './lab.ts'
-import { LendingStatus, UPGRADED } from './lending-status.ts'
+import { LendingStatus, type ShownStatus, UPGRADED } from './lending-status.ts'
 
 const CORES = Math.max(1, navigator.hardwareConcurrency || 1)
 
@@ -40,7 +48,7 @@ export class LendingControls {
   #largeDownloads = false
   #hasOfferedKey = false
   #lab: LabView
-  #status: TabStatus | undefined
+  #status: ShownStatus | undefined
   /** from the press until the stop; `lending` is unset while the worker downloads */
   #run: { lending?: TabLending } | undefined
 
@@ -93,7 +101,7 @@ export class LendingControls {
     return build === BUILD ? undefined : `${UPGRADED} Reload this page to lend.`
   }
 
-  #savedTotals(): TabStatus['totals'] {
+  #savedTotals(): TabTotals {
     return withStorage(storage => savedTotals(storage.getItem(TOTALS_KEY))) ?? NO_TOTALS
   }
 
@@ -130,7 +138,11 @@ export class LendingControls {
       choices: this.#choices(),
       publicName: this.#publicName.value.trim() || undefined,
       team: this.#team.value.trim() || undefined,
-      onStatus: status => this.#run === run && this.#show(status)
+      onStatus: status => {
+        const { totals } = status
+        if (totals !== undefined) withStorage(storage => storage.setItem(TOTALS_KEY, JSON.stringify(totals)))
+        if (this.#run === run) this.#show(status)
+      }
     })
   }
 
@@ -141,7 +153,7 @@ export class LendingControls {
   }
 
   #show(change: Partial<TabStatus> & Pick<TabStatus, 'state'>): void {
-    this.#status = { tasks: [], warnings: [], totals: this.#status?.totals ?? this.#savedTotals(), ...change }
+    this.#status = { tasks: [], warnings: [], ...change, totals: change.totals ?? this.#savedTotals() }
     this.#view.show(this.#status, this.#lab, this.#lab.build !== BUILD)
     const isAtRisk = this.#status.totals.results > 0 && change.state !== 'loading' && !byId('eviction').hidden
     if (isAtRisk && !this.#hasOfferedKey) byId<HTMLDetailsElement>('key').open = this.#hasOfferedKey = true

@@ -34,13 +34,15 @@ function stateText({ state, failure, tasks, warnings }: TabStatus, lab: string, 
   }[state]
 }
 
+export type ShownStatus = TabStatus & { readonly totals: TabTotals }
+
 /** Shows what this tab does, and what this browser has done. */
 export class LendingStatus {
   #resultsAtStart: number | undefined
   #shownWarnings = ''
 
   /** @param isOutdated whether the lab has other files than this page */
-  show(status: TabStatus, lab: LabView, isOutdated: boolean): void {
+  show(status: ShownStatus, lab: LabView, isOutdated: boolean): void {
     const { state, progress, tasks, totals, peerId, warnings, preview, pending = 0, downloads } = status
     document.querySelector('main')?.setAttribute('data-state', state)
     document.title = state === 'working' ? `Computing for ${lab.name}` : lab.name

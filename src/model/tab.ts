@@ -68,7 +68,8 @@ export interface TabStatus {
   /** only in the state `failed` */
   readonly failure?: TabNotice<TabFailureCode>
   readonly tasks: readonly TabTask[]
-  readonly totals: TabTotals
+  /** unknown until this tab's worker has started */
+  readonly totals?: TabTotals | undefined
   /** results that await their check */
   readonly pending?: number
   readonly downloads?: TabDownloads
@@ -127,7 +128,7 @@ export interface TabTotals {
 
 export const NO_TOTALS: TabTotals = { results: 0, hours: 0, earned: '0' }
 
-/** The key in `localStorage` under which the lender keeps a copy of its totals, for the page's first view. */
+/** The key in `localStorage` under which the page keeps a copy of the totals, for its first view. */
 export const TOTALS_KEY = 'nightshift-totals'
 
 /** Parses `localStorage.getItem(TOTALS_KEY)`. */

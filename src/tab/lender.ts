@@ -1,13 +1,5 @@
 // Entry point of /tab/lender.js, which runs in the page.
-import {
-  type KeyFile,
-  type LendingOptions,
-  savedTotals,
-  type TabChoices,
-  type TabLending,
-  type TabStatus,
-  TOTALS_KEY
-} from '../model/tab.ts'
+import type { KeyFile, LendingOptions, TabChoices, TabLending, TabStatus } from '../model/tab.ts'
 import { type TabDatabase, openDatabase } from './database.ts'
 import { elect } from './election.ts'
 import { tabFailureOf, TabError } from './messages.ts'
@@ -28,7 +20,7 @@ class Lending {
   readonly #options: LendingOptions
   readonly #stopping = new AbortController()
   readonly #done: Promise<void>
-  #status: TabStatus = { state: 'loading', progress: 0, tasks: [], totals: savedTotals(readTotals()), warnings: [] }
+  #status: TabStatus = { state: 'loading', progress: 0, tasks: [], warnings: [] }
   #choices: TabChoices
   #worker: PageWorker | undefined
   /** set while the page is frozen or in the back/forward cache */
@@ -72,7 +64,8 @@ class Lending {
     const { signal } = this.#stopping
     const { onStatus: _, ...settings } = this.#options
     await this.#asleep?.promise
-    const term = await elect(database, () => this.#reportWait(), signal)
+    const onWait = (): void => this.#report({ state: 'elsewhere', tasks: [], warnings: [], totals: undefined })
+    const term = await elect(database, onWait, signal)
     try {
       if (signal.aborted) return
       this.#report({ state: 'loading', progress: 0, tasks: [] })
@@ -108,14 +101,9 @@ class Lending {
     signal.addEventListener('abort', wake)
   }
 
-  #reportWait(): void {
-    this.#report({ state: 'elsewhere', tasks: [], warnings: [], totals: savedTotals(readTotals()) })
-  }
-
   #report(change: Partial<TabStatus>): void {
     const { progress: _, ...before } = this.#status
     this.#status = { ...before, ...change }
-    if (change.totals !== undefined && change.state !== 'elsewhere') saveTotals(JSON.stringify(change.totals))
     this.#options.onStatus(this.#status)
   }
 }
@@ -124,22 +112,4 @@ class Lending {
 function requireFeatures(): void {
   const hasAll = 'WebAssembly' in globalThis && 'withResolvers' in Promise && 'any' in AbortSignal
   if (!hasAll) throw new TabError('BROWSER_UNSUPPORTED', 'This browser is too old, or WebAssembly is off. Update it.')
-}
-
-// The totals in localStorage are only a copy, so its failures are ignored.
-
-function readTotals(): string | null {
-  try {
-    return localStorage.getItem(TOTALS_KEY)
-  } catch {
-    return null
-  }
-}
-
-function saveTotals(text: string): void {
-  try {
-    localStorage.setItem(TOTALS_KEY, text)
-  } catch {
-    // see above
-  }
 }

@@ -2,12 +2,11 @@ import { formatByc } from '../model/bytechip.ts'
 import { descriptionLine } from '../model/invitation.ts'
 import { describeRestriction } from '../model/restriction.ts'
 import type { TabNotice, TabStatus } from '../model/tab.ts'
+import { HOUR_MS } from '../model/units.ts'
 import { localKey } from '../worker/attempts.ts'
 import { coordinatorAccounts, workerStatus } from '../worker/reports.ts'
 import type { WorkerState } from '../worker/state.ts'
 import type { Downloads } from './downloads.ts'
-
-const HOUR_MS = 3_600_000
 
 interface Sources {
   readonly state: WorkerState

@@ -11,6 +11,7 @@ import { DataTable } from '../parts/data-table.tsx'
 import { PageHead, Panel } from '../parts/shell.tsx'
 import { QueryView, Empty, Notice, MutedText } from '../parts/states.tsx'
 import { moment, since } from '../format.ts'
+import { Form } from '../parts/form.tsx'
 
 /** The user's API keys and storage secrets. */
 export function KeysPage() {
@@ -91,12 +92,7 @@ export function KeyList({ userId }: { userId: string }) {
           )
         }}
       </QueryView>
-      <form
-        onSubmit={event => {
-          event.preventDefault()
-          void make()
-        }}
-      >
+      <Form onSend={make}>
         <Group align="flex-end">
           <TextInput
             label="New key"
@@ -110,7 +106,7 @@ export function KeyList({ userId }: { userId: string }) {
             Create
           </Button>
         </Group>
-      </form>
+      </Form>
       <Modal opened={made !== undefined} onClose={() => setMade(undefined)} title="The new key" size="lg">
         {made !== undefined && (
           <NewKeyNotice name="the person who needs it" apiKey={made} onDone={() => setMade(undefined)} />

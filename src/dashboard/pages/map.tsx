@@ -8,6 +8,7 @@ import { lines, ApiRequestError } from '../connection.ts'
 import { quotedForPasting } from '../parts/command.tsx'
 import { PageHead, Panel } from '../parts/shell.tsx'
 import { FailureNotice, MutedText } from '../parts/states.tsx'
+import { Form } from '../parts/form.tsx'
 
 const MAX_OUTPUT_CHARS = 100_000
 const MONOSPACE = { input: { fontFamily: 'var(--mantine-font-family-monospace)' } }
@@ -73,12 +74,7 @@ export function MapPage() {
   return (
     <>
       <PageHead title="A command for each file" commands={{ 'As a command': line, 'As JSON': JSON.stringify(body) }} />
-      <form
-        onSubmit={event => {
-          event.preventDefault()
-          void start()
-        }}
-      >
+      <Form onSend={start}>
         <Stack gap="lg">
           <Panel title="What to run">
             <Stack gap="md">
@@ -120,7 +116,7 @@ export function MapPage() {
             </Stack>
           </Panel>
         </Stack>
-      </form>
+      </Form>
     </>
   )
 }

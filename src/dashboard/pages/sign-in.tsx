@@ -4,6 +4,7 @@ import { role, signIn } from '../connection.ts'
 import { Command } from '../parts/command.tsx'
 import { Brand } from '../parts/shell.tsx'
 import { FailureNotice, MutedText } from '../parts/states.tsx'
+import { Form } from '../parts/form.tsx'
 
 /** @param problem why the sign-in link failed */
 export function SignIn({ problem, onSignedIn }: { problem?: unknown; onSignedIn: () => void }) {
@@ -29,12 +30,7 @@ export function SignIn({ problem, onSignedIn }: { problem?: unknown; onSignedIn:
         </div>
         <Command text={role === 'worker' ? 'nightshift open --worker' : 'nightshift open'} />
         {role === 'coordinator' && (
-          <form
-            onSubmit={event => {
-              event.preventDefault()
-              void submit()
-            }}
-          >
+          <Form onSend={submit}>
             <Stack gap="sm">
               <PasswordInput
                 label="Or use an API key"
@@ -47,7 +43,7 @@ export function SignIn({ problem, onSignedIn }: { problem?: unknown; onSignedIn:
                 Sign in
               </Button>
             </Stack>
-          </form>
+          </Form>
         )}
         {error !== undefined && <FailureNotice error={error} />}
       </Stack>

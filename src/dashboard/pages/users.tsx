@@ -12,6 +12,7 @@ import { PageHead, Panel, Section } from '../parts/shell.tsx'
 import { QueryView, MutedText } from '../parts/states.tsx'
 import { byc, chips, since } from '../format.ts'
 import { NewKeyNotice, KeyList } from './keys.tsx'
+import { Form } from '../parts/form.tsx'
 
 const thisMonth = (): string => new Date().toISOString().slice(0, 7)
 const isAdmin = ({ role }: UserView): boolean => role === 'ROLE_ADMIN'
@@ -152,19 +153,14 @@ interface AmountFormProps {
 function AmountForm({ label, description, first, verb, onSend }: AmountFormProps) {
   const [amount, setAmount] = useState<number | string>(first === null ? '' : Number(first))
   return (
-    <form
-      onSubmit={event => {
-        event.preventDefault()
-        onSend(amount === '' ? null : String(amount))
-      }}
-    >
+    <Form onSend={() => onSend(amount === '' ? null : String(amount))}>
       <Group align="flex-end">
         <NumberInput label={label} description={description} min={0} value={amount} onChange={setAmount} flex={1} />
         <Button type="submit" variant="default">
           {verb}
         </Button>
       </Group>
-    </form>
+    </Form>
   )
 }
 

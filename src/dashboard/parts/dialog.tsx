@@ -1,6 +1,7 @@
 import { Button, type ButtonProps, Modal, Stack } from '@mantine/core'
 import { useDisclosure } from '@mantine/hooks'
 import type { ReactNode } from 'react'
+import { Form } from './form.tsx'
 
 interface DialogButtonProps extends Omit<ButtonProps, 'children'> {
   readonly label: string
@@ -33,20 +34,13 @@ interface DialogFormProps {
 
 export function DialogForm({ verb, isReady, onSend, children }: DialogFormProps) {
   return (
-    <form
-      onSubmit={event => {
-        event.preventDefault()
-        // React bubbles events through portals, so an enclosing form would submit too.
-        event.stopPropagation()
-        void onSend()
-      }}
-    >
+    <Form onSend={onSend}>
       <Stack>
         {children}
         <Button type="submit" disabled={!isReady}>
           {verb}
         </Button>
       </Stack>
-    </form>
+    </Form>
   )
 }

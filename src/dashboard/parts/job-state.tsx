@@ -10,28 +10,28 @@ export const State = ({ tone, children }: { tone: Tone; children: string }) => (
 
 export const JobStateBadge = ({ job }: { job: JobStatus }) => <State tone={jobTone(job)}>{jobStateLabel(job)}</State>
 
-export function JobProgressBar({ job }: { job: ListedJob }) {
-  const { run } = job
-  if (run !== null && isOpenEnded(run)) return <div className="numbers">{progressText(run)}</div>
-  const share = progressOf(run)
-  const failed = run?.chunks.failed ?? 0
+interface ProgressBarProps {
+  readonly label: string
+  /** from 0 to 1 */
+  readonly share: number
+  readonly text: string | undefined
+  readonly role?: 'progressbar' | 'meter'
+  readonly tone?: Tone
+}
+
+export function ProgressBar({ label, share, text, role = 'progressbar', tone }: ProgressBarProps) {
+  const values = { 'aria-valuenow': Math.floor(share * 100), 'aria-valuetext': text }
   return (
-    <div
-      className="bar"
-      data-tone={jobTone(job)}
-      role="progressbar"
-      aria-label={`Progress of ${job.name}`}
-      aria-valuemin={0}
-      aria-valuemax={100}
-      aria-valuenow={Math.floor(share * 100)}
-      aria-valuetext={
-        run === null
-          ? 'not started'
-          : `${count(run.chunks.done)} of ${count(run.chunks.total)} chunks` +
-            (failed > 0 ? `, ${count(failed)} failed` : '')
-      }
-    >
+    <div className="bar" data-tone={tone} role={role} aria-label={label} {...values}>
       <span style={{ width: `${share * 100}%` }} />
     </div>
   )
+}
+
+export function JobProgressBar({ job }: { job: ListedJob }) {
+  if (job.run !== null && isOpenEnded(job.run)) return <div className="numbers">{progressText(job.run)}</div>
+  const { done = 0, total = 0, failed = 0 } = job.run?.chunks ?? {}
+  const counts = `${count(done)} of ${count(total)} chunks${failed > 0 ? `, ${count(failed)} failed` : ''}`
+  const text = job.run === null ? 'not started' : counts
+  return <ProgressBar label={`Progress of ${job.name}`} share={progressOf(job.run)} text={text} tone={jobTone(job)} />
 }

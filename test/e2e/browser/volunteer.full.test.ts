@@ -6,7 +6,7 @@ import type { ServedWorkerStatus } from '../../../src/api/worker.ts'
 import type { JobView } from '../../../src/model/job.ts'
 import { LARGE_DOWNLOAD_BYTES } from '../../../src/model/tab.ts'
 import { until } from '../../support/command.ts'
-import { EXPORT_KEY, lend, peerOf, press, stateOf, type Tab, totalsOf, waitForState } from './browser.ts'
+import { EXPORT_KEY, lend, peerOf, press, stateOf, type Tab, totalsOf } from './browser.ts'
 import { openChromium } from './chromium.ts'
 import { canBrowse, installPackage, WebLab } from './lab.ts'
 
@@ -144,9 +144,9 @@ describe.runIf(await canBrowse('chromium'))("what a lab's page tells its volunte
   })
 
   it("finishes its task after the lab's upgrade, and asks for a reload", async () => {
-    await lab.machines.output('echo spin-40 >long.txt')
+    await lab.machines.output('echo spin-30 >long.txt')
     const { id } = await lab.json<JobView>('job run --app ./behaviour --partitioner lines --input long.txt --detach')
-    await waitForState(tab, 'working')
+    await shows('tasks', /behaviour.*\s[2-9] s/s)
     const before = (await totalsOf(tab)).results
     await lab.machines.kill('coordinator')
     await appendFile(join(installation, 'dist/lab-page/style.css'), '\n')
@@ -154,9 +154,12 @@ describe.runIf(await canBrowse('chromium'))("what a lab's page tells its volunte
     await lab.startCoordinator()
     await shows('state', /Reload/)
     await shows('own-figures', /being checked/)
+    expect(await lab.worker(await peerOf(tab))).toMatchObject({ suspended: { code: 'DRAINING' } })
+    await tab.evaluate('location.reload()')
+    await until(async () => (await stateOf(tab).catch(() => '')) === 'ready')
+    await lend(tab)
     await completed(id)
     await until(async () => (await totalsOf(tab)).results === before + 1)
-    expect(await lab.worker(await peerOf(tab))).toMatchObject({ suspended: { code: 'DRAINING' } })
   })
 
   it('exports the key from a closed page', async () => {

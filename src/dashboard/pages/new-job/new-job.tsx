@@ -25,6 +25,7 @@ import { BucketOutput, DataInput } from './data.tsx'
 import { PlanOf } from './plan.tsx'
 import { SaveTemplate } from './save-template.tsx'
 import { useSentFiles } from './sent-files.ts'
+import { Form } from '../../parts/form.tsx'
 
 interface Template {
   readonly id: string
@@ -58,7 +59,7 @@ export function NewJobPage() {
             like !== null && earlier.data === undefined ? (
               <QueryView of={earlier}>{() => null}</QueryView>
             ) : (
-              <Form
+              <JobForm
                 apps={known}
                 engines={all}
                 templates={templates.data?.templates ?? []}
@@ -81,14 +82,14 @@ export function NewJobPage() {
 
 const strictnessOf = (trust: unknown): number => ['verified', 'private', 'local'].findIndex(level => level === trust)
 
-interface FormProps {
+interface JobFormProps {
   readonly apps: readonly CatalogItem[]
   readonly engines: readonly CatalogItem[]
   readonly templates: readonly Template[]
   readonly first: Draft
 }
 
-function Form({ apps, engines, templates, first }: FormProps) {
+function JobForm({ apps, engines, templates, first }: JobFormProps) {
   // Commands run host programs, which only the owner may do.
   const { isOwner } = useMe()
   const [draft, setDraft] = useState(first)
@@ -156,12 +157,7 @@ function Form({ apps, engines, templates, first }: FormProps) {
         title="New job"
         commands={{ 'This job as a command': commandOf(draft, input.files), 'As JSON': JSON.stringify(body) }}
       />
-      <form
-        onSubmit={event => {
-          event.preventDefault()
-          void submit(true)
-        }}
-      >
+      <Form onSend={() => void submit(true)}>
         <div className="two">
           <Stack gap="lg">
             <Panel title="What to run">
@@ -273,7 +269,7 @@ function Form({ apps, engines, templates, first }: FormProps) {
             </Panel>
           </div>
         </div>
-      </form>
+      </Form>
     </>
   )
 }

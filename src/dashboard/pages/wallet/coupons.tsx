@@ -10,6 +10,7 @@ import { DataTable } from '../../parts/data-table.tsx'
 import { Panel } from '../../parts/shell.tsx'
 import { QueryView, MutedText } from '../../parts/states.tsx'
 import { byc, moment } from '../../format.ts'
+import { Form } from '../../parts/form.tsx'
 
 export function RedeemButton() {
   return (
@@ -55,19 +56,14 @@ export function CouponsPanel() {
     <Panel title="Coupons">
       <Stack>
         <MutedText>A coupon gives new ByteChips to the first person who redeems it here.</MutedText>
-        <form
-          onSubmit={event => {
-            event.preventDefault()
-            void make()
-          }}
-        >
+        <Form onSend={make}>
           <Group align="flex-end">
             <NumberInput label="ByteChips" min={1} value={amount} onChange={setAmount} w={160} />
             <Button type="submit" variant="default" disabled={amount === ''}>
               Create a coupon
             </Button>
           </Group>
-        </form>
+        </Form>
         {code !== undefined && <Command label="Coupon code (shown only once)" text={code} />}
         <QueryView of={coupons}>
           {({ coupons: all }) =>

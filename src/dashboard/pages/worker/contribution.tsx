@@ -4,6 +4,7 @@ import type { CurrentJob } from '../../../worker/current-work.ts'
 import type { WorkerStatus } from '../../../worker/reports.ts'
 import { useApiQuery } from '../../data.ts'
 import { byc, count, countOf, duration, shortId, since } from '../../format.ts'
+import { ProgressBar } from '../../parts/job-state.tsx'
 import { donated, labName, submitterName } from './wording.ts'
 
 const MAX_WINDOWS = 48
@@ -132,15 +133,7 @@ function Job({ job, status, before }: { job: CurrentJob; status: WorkerStatus; b
       </h3>
       {job.description !== undefined && <p className="purpose">{job.description}</p>}
       {progress !== undefined && (
-        <div
-          className="bar"
-          role="progressbar"
-          aria-label={`Progress of ${name}`}
-          aria-valuenow={percent}
-          aria-valuetext={done}
-        >
-          <span style={{ width: `${percent}%` }} />
-        </div>
+        <ProgressBar label={`Progress of ${name}`} share={progress.done / progress.total} text={done} />
       )}
       <p className="night-facts numbers">
         {progress !== undefined && (

@@ -2,6 +2,7 @@ import { Group, Text } from '@mantine/core'
 import type { WorkerStatus } from '../../../worker/reports.ts'
 import { useApiQuery } from '../../data.ts'
 import { bytes, memory, short } from '../../format.ts'
+import { ProgressBar } from '../../parts/job-state.tsx'
 import { Panel } from '../../parts/shell.tsx'
 import { MutedText } from '../../parts/states.tsx'
 
@@ -69,17 +70,7 @@ function ResourceUsage({ status: { allowance, seen, rules } }: { status: WorkerS
             </Text>
             <MutedText className="numbers">{text}</MutedText>
           </Group>
-          <div
-            className="bar"
-            role="meter"
-            aria-label={name}
-            aria-valuemin={0}
-            aria-valuemax={100}
-            aria-valuenow={max === 0 ? 0 : Math.min(100, Math.round((used / max) * 100))}
-            aria-valuetext={text}
-          >
-            <span style={{ width: `${max === 0 ? 0 : Math.min(100, (used / max) * 100)}%` }} />
-          </div>
+          <ProgressBar role="meter" label={name} share={max === 0 ? 0 : Math.min(1, used / max)} text={text} />
         </div>
       ))}
     </div>
