@@ -67,16 +67,30 @@ try {
   }
   const options = { viewport: { width: 1280, height: 800 }, deviceScaleFactor: 1.5, colorScheme: 'dark' } as const
   const [{ page: tab }, { page }] = [await openPage(browser, options), await openPage(browser, options)]
+  await on('lab', 'page', 'news', 'The poster has started: 36 tiles at full size.')
   await tab.goto(link)
   await tab.getByRole('button', { name: 'Lend this computer' }).click()
   const preview = await render('preview', 3, '--out', join(dir, 'preview'))
-  const poster = await render('poster', 8, '--detach', '--param', 'app.size=1600')
+  const poster = await render(
+    'poster',
+    6,
+    '--detach',
+    '--param',
+    'app.size=3000',
+    '--param',
+    'app.preview=true',
+    '--param',
+    'app.iterations=150'
+  )
   await on('lab', 'page', 'show', preview.id, '--title', 'A preview')
   await on('lab', 'page', 'show', poster.id, '--title', 'The poster')
-  await until(async () => (await on<JobView>('lab', 'job', 'describe', poster.id)).chunks.done >= 30, 600_000)
-
-  await tab.locator('#tasks li').first().waitFor()
+  // only a tile with some detail makes a large file
+  const isDetailed = async (): Promise<boolean> =>
+    ((await tab.locator('#preview img').getAttribute('src')) ?? '').length > 20_000
+  await until(async () => (await isDetailed()) && (await tab.locator('#tasks li').count()) > 0, 600_000)
   await save(tab, 'lab-page')
+  await until(async () => (await on<JobView>('lab', 'job', 'describe', poster.id)).chunks.done >= 12, 600_000)
+
   await signIn(page, join(dir, 'lab/coordinator'))
   await page.goto(new URL(`/jobs/${poster.id}`, page.url()).href)
   await page.getByText('reading-room').first().waitFor()

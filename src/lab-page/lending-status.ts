@@ -15,6 +15,7 @@ import {
 import { showLabFigures } from './lab.ts'
 
 const MAX_TILES = 250
+const MIN_SHOWN_BYTES = 100_000
 
 export const UPGRADED = 'The lab has upgraded its software.'
 
@@ -73,14 +74,14 @@ export class LendingStatus {
   }
 
   showTotals({ hours, results, earned }: TabTotals, pending = 0, received = 0): void {
-    if (results + pending + received === 0) return
+    if (results + pending === 0 && received < MIN_SHOWN_BYTES) return
     byId('key').hidden = false
     setChildren(byId('own-figures'), [
       figure(hoursText(hours), 'from you'),
       figure(countText(results), results === 1 ? 'result' : 'results'),
       figure(Number(earned).toLocaleString('en', { maximumSignificantDigits: 3 }), 'ByteChips earned'),
       ...(pending === 0 ? [] : [figure(countText(pending), 'being checked')]),
-      ...(received === 0 ? [] : [figure(megabytes(received), 'downloaded')])
+      ...(received < MIN_SHOWN_BYTES ? [] : [figure(megabytes(received), 'downloaded')])
     ])
   }
 
