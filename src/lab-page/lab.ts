@@ -36,8 +36,9 @@ export function showLab(lab: LabView): void {
 
 function installText({ download }: LabView): string {
   if (download === undefined) return 'Ask the lab for its download. Once Nightshift is installed, paste this line.'
+  const { arch } = bundleRelease(download.name)
   return (
-    `Paste these two lines, without root, on an ${bundleRelease(download.name).arch} machine with curl, bubblewrap and Perl. ` +
+    `Paste these two lines, without root, on an ${arch} machine with curl, bubblewrap and Perl. ` +
     `${TRUST_NOTICE} Nothing updates by itself, and “~/${BUNDLE_COMMAND} uninstall” removes it all.`
   )
 }

@@ -38,9 +38,10 @@ export function isUpgrade({ name }: BundleOffer, version: string, arch: string):
  */
 export function installLines({ name, url, sha256 }: BundleOffer, invitation = ''): readonly string[] {
   const file = `${name}.tar.gz`
+  const verify = `echo '${sha256}  ${file}' | sha256sum -c`
   // a second machine behind one address has to wait for the page's rate limit
   return [
-    `cd && curl --retry 100 -fLgo ${file} '${url}' && echo '${sha256}  ${file}' | sha256sum -c && tar -xzf ${file} && sh ${name}/install`,
+    `cd && curl --retry 100 -fLgo ${file} '${url}' && ${verify} && tar -xzf ${file} && sh ${name}/install`,
     `~/${BUNDLE_COMMAND} lend ${invitation}`.trim()
   ]
 }

@@ -30,7 +30,7 @@ async function writtenWith(coordinators: number): Promise<readonly string[]> {
     await vi.advanceTimersByTimeAsync(500)
   }
   await file.close()
-  return write.mock.calls.map(([, text]) => String(text))
+  return write.mock.calls.map(([, text]) => text as string)
 }
 
 it('writes the wallet file twice a second, and less often when it is large', async () => {

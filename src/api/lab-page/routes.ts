@@ -14,7 +14,7 @@ const VIEW_MS = 1000
 const INDEX = '/lab-page/index.html'
 const FRAME = '/tab/frame.html'
 
-/** Images would tell other sites who visits, so they become links. The lab's name is the page's only top-level heading. */
+/** Images would tell other sites who visits, so they become links. The lab's name is the only top-level heading. */
 function renderMarkdown(text: string): string {
   const markdown = new MarkdownIt({ html: false, linkify: true })
   const { escapeHtml } = markdown.utils

@@ -142,7 +142,8 @@ export function workerLines(status: WorkerStatus, now: number): string[] {
   for (const task of running.slice(0, MAX_LISTED_TASKS))
     lines.push(
       `    ${task.job} chunk ${task.chunk}, for ${formatDuration(task.runningMs)}, ` +
-        `from ${ofMembers.has(task.job) ? 'a member of ' : ''}${coordinatorLabel(task.coordinator, status.coordinatorNames?.[task.coordinator])}`
+        (ofMembers.has(task.job) ? 'from a member of ' : 'from ') +
+        coordinatorLabel(task.coordinator, status.coordinatorNames?.[task.coordinator])
     )
   if (running.length > MAX_LISTED_TASKS) lines.push(`    and ${running.length - MAX_LISTED_TASKS} more`)
   lines.push(

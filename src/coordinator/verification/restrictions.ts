@@ -65,7 +65,7 @@ export function restrictionsOf(state: CoordinatorState, worker: string, now: num
   return [...bans, ...exclusions].slice(0, MAX_RESTRICTIONS)
 }
 
-/** Sends a worker its restrictions, and the lab's bundle, if they have changed. Workers of earlier releases ignore the message. */
+/** Sends a worker its restrictions and the lab's bundle if they have changed. Earlier releases ignore the message. */
 export function tellRestrictions(turn: Turn, peer: string): void {
   const worker = turn.state.workers.get(peer)
   if (worker?.connected !== true) return

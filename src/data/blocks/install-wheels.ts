@@ -161,7 +161,7 @@ function notFetched(requirements: string, error: PipError): NightshiftError {
   return new NightshiftError('NS_E_PACKAGES', `the packages of ${requirements} could not be fetched: ${why}`, {
     remedy:
       (hasPython
-        ? `check that "python3 -m pip" can reach its index and Pyodide's packages (NIGHTSHIFT_PYODIDE_URL names a mirror)`
+        ? "check that pip is installed, and reaches its index and Pyodide's (NIGHTSHIFT_PYODIDE_URL names a mirror)"
         : 'install python3 with pip') + `; or put the packages into app/${PYTHON_PACKAGES_DIR} yourself`
   })
 }
