@@ -143,6 +143,7 @@ describe.skipIf(!hasBrowser)('the dashboard', () => {
   it('shows why a chunk failed, and retries only that chunk with a fixed command', async () => {
     const page = await open(coordinator)
     await enter(page, 'New job')
+    await page.getByRole('textbox', { name: 'Command' }).waitFor()
     await tabTo(page, 'Command')
     await page.keyboard.type('grep -c error; [ "$CHUNK_NUMBER" != 1 ] || { echo broken >&2; false; }')
     const choosing = page.waitForEvent('filechooser')
