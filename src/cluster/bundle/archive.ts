@@ -48,8 +48,9 @@ export async function makeBundle(dir: string, warn: (text: string) => void): Pro
   try {
     const root = join(staging, name)
     copyNode(join(root, 'node'), warn)
-    for (const path of ['package.json', 'LICENSE', ...(manifestOf(PACKAGE_ROOT).files ?? [])])
-      copy(join(PACKAGE_ROOT, path), join(root, 'lib', path))
+    // a pattern stands for its whole directory
+    const files = manifestOf(PACKAGE_ROOT).files?.map(path => path.replace(/\/\*.*/, '')) ?? []
+    for (const path of ['package.json', 'LICENSE', ...files]) copy(join(PACKAGE_ROOT, path), join(root, 'lib', path))
     for (const path of packagesOf(PACKAGE_ROOT)) copy(path, join(root, 'lib', placeOf(path)))
     await writeFile(join(root, 'nightshift'), LAUNCHER, { mode: 0o755 })
     await writeFile(join(root, 'install'), INSTALLER, { mode: 0o755 })
