@@ -22,6 +22,7 @@ import { hex } from '../util/hex.ts'
 import { DOWNLOAD_CAP, UPLOAD_CAP } from '../util/limits/bandwidth.ts'
 import { Limiter } from '../util/limits/limiter.ts'
 import type { Logger } from '../util/logger.ts'
+import { BoundedMap } from '../util/bounded-map.ts'
 
 export interface BucketTransferOptions {
   readonly blobs: Pick<BlobStore, 'size' | 'open'>
@@ -50,10 +51,10 @@ export class BucketTransfers {
   readonly #options: BucketTransferOptions
   readonly #connections = new Map<boolean, Connections>()
   /** leased inputs that are in a bucket, by coordinator and hash */
-  readonly #offered = new Map<string, number>()
-  readonly #uploads = new Map<string, number>()
+  readonly #offered = new BoundedMap<string, number>(MAX_REMEMBERED)
+  readonly #uploads = new BoundedMap<string, number>(MAX_REMEMBERED)
   /** until when a coordinator's bucket is not tried again */
-  readonly #fallbacks = new Map<string, number>()
+  readonly #fallbacks = new BoundedMap<string, number>(MAX_REMEMBERED)
   readonly #requests = new Limiter(CONCURRENT_REQUESTS)
   readonly #closing = new AbortController()
   #node: Libp2p | undefined
@@ -82,7 +83,7 @@ export class BucketTransfers {
   noteLeases({ peer, messages }: ReceivedFrame): void {
     for (const { lease } of messages)
       if (lease?.isInBucket === true && lease.input?.sha256.length === 32)
-        remember(this.#offered, `${peer} ${hex(lease.input.sha256)}`, 0)
+        this.#offered.set(`${peer} ${hex(lease.input.sha256)}`, 0)
   }
 
   /** Gets a leased input from its bucket. Returns false if it has to come from the coordinator. */
@@ -102,7 +103,7 @@ export class BucketTransfers {
       return true
     } catch (error) {
       if (signal.aborted) return false
-      remember(this.#fallbacks, peer, performance.now() + FALLBACK_MS)
+      this.#fallbacks.set(peer, performance.now() + FALLBACK_MS)
       const about = { coordinator: peer, why: errorMessage(error) }
       this.#options.log.info(about, 'a bucket could not be read: inputs come through the coordinator')
       return false
@@ -134,7 +135,7 @@ export class BucketTransfers {
     const uploads = (this.#uploads.get(key) ?? 0) + 1
     if (!isRevealedTo(peer, sha256) || grant.headers['content-length'] !== String(size))
       throw new Refusal('the worker has revealed no such result')
-    if (!isOwn(peer)) remember(this.#uploads, key, uploads)
+    if (!isOwn(peer)) this.#uploads.set(key, uploads)
     if (uploads > MAX_UPLOADS_PER_RESULT) throw new Refusal('the result was uploaded too often')
     if ((await blobs.size(sha256)) !== size) throw new Refusal('the worker has revealed no such result')
     const response = await this.#send(peer, grant, this.#metered(blobs.open(sha256), UPLOAD_CAP, signal), signal)
@@ -195,8 +196,3 @@ export class BucketTransfers {
 
 /** A failure whose message the coordinator may see. */
 class Refusal extends Error {}
-
-function remember(entries: Map<string, number>, key: string, value: number): void {
-  entries.set(key, value)
-  if (entries.size > MAX_REMEMBERED) entries.delete(entries.keys().next().value as string)
-}
