@@ -77,6 +77,16 @@ export function openReceipt(body: string, signature: string, signer: Pick<Signer
   return { receipt, body, signature, hash: documentHash('payment', body) }
 }
 
+/**
+ * Reads a stored receipt that its payee has verified, and that is not sent again. A start reads one for each key that
+ * was ever paid, so verifying them would slow it year by year.
+ */
+export function readAcknowledgedReceipt(body: string, signature: string): SignedReceipt {
+  const value = JSON.parse(body) as Static<typeof ReceiptSchema>
+  const receipt = { ...value, cumulative: BigInt(value.cumulative) }
+  return { receipt, body, signature, hash: documentHash('payment', body) }
+}
+
 function parseReceipt(body: string): Receipt {
   if (body.length > MAX_RECEIPT_CHARS)
     throw invalid(`it has ${body.length} characters, ${MAX_RECEIPT_CHARS} are allowed`)

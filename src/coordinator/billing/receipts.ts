@@ -7,7 +7,12 @@ import {
   owe,
   type PayerChannel
 } from '../../ledger/payment-channel.ts'
-import { openReceipt, receiptToWire, type SignedReceipt } from '../../ledger/payment-receipt.ts'
+import {
+  openReceipt,
+  readAcknowledgedReceipt,
+  receiptToWire,
+  type SignedReceipt
+} from '../../ledger/payment-receipt.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Store } from '../../model/services.ts'
 import type { ReceiptAck } from '../../protocol/control.ts'
@@ -134,12 +139,13 @@ function toStored({ body, signature }: SignedReceipt): StoredReceipt {
 export async function loadChannels(store: Store, state: CoordinatorState): Promise<void> {
   const unacked = new Map<string, SignedReceipt[]>()
   for await (const stored of UNACKED_RECEIPTS.values(store)) {
-    const { receipt } = fromStored(stored, state)
+    const receipt = openReceipt(stored.body, stored.signature, state.signer)
     const { payee } = receipt.receipt
     unacked.set(payee, [...(unacked.get(payee) ?? []), receipt])
   }
   const acked = new Map<string, PayerChannel['acked']>()
-  for await (const [worker, stored] of ACKED_RECEIPTS.entries(store)) acked.set(worker, fromStored(stored, state))
+  for await (const [worker, { body, signature, countersignature = '' }] of ACKED_RECEIPTS.entries(store))
+    acked.set(worker, { receipt: readAcknowledgedReceipt(body, signature), signature: countersignature })
   for await (const [worker, { seq, cumulative, hash, owed }] of CHANNELS.entries(store)) {
     const last = acked.get(worker)
     state.channels.set(worker, {
@@ -154,7 +160,7 @@ export async function loadChannels(store: Store, state: CoordinatorState): Promi
     })
   }
   for await (const [worker, stored] of UNKNOWN_RECEIPTS.entries(store))
-    state.ahead.set(worker, fromStored(stored, state).receipt)
+    state.ahead.set(worker, openReceipt(stored.body, stored.signature, state.signer))
   const paid = [...state.ledger.accounts()]
     .filter(({ id }) => id.startsWith(PEER))
     .map(({ id }) => id.slice(PEER.length))
@@ -185,11 +191,4 @@ export function postedTo(state: CoordinatorState, worker: string): bigint {
 /** Total units in a channel's issued and pending receipts. */
 export function promised(channel: PayerChannel): bigint {
   return channel.owed.reduce((sum, hold) => sum + hold.amount, channel.cumulative)
-}
-
-function fromStored(
-  { body, signature, countersignature = '' }: StoredReceipt,
-  { signer }: CoordinatorState
-): { readonly receipt: SignedReceipt; readonly signature: string } {
-  return { receipt: openReceipt(body, signature, signer), signature: countersignature }
 }

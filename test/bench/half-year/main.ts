@@ -1,7 +1,7 @@
 // Half a year of a lab with nobody watching: `npm run bench half-year [DAYS [VOLUNTEERS]]`.
 import { execFileSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
-import { cp, mkdtemp, readdir, readFile, rm } from 'node:fs/promises'
+import { cp, mkdtemp, readdir, readFile, rename, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -125,6 +125,7 @@ async function printLosses(lab: Lab, dir: string): Promise<void> {
   const credited = receipts.reduce((sum, [peer]) => sum + postedTo(state, peer), 0n)
   const lostPayments = receipts.filter(([peer, units]) => units > postedTo(state, peer)).length
   await lab.stop()
+  await runWithoutArchive(lab.dataDir, dir)
   const ledger = await cliOf(ROOT, dir)(`ledger verify --data ${lab.dataDir}`).then(() => 'verifies', String)
   console.log(
     `${lab.day} days, ${totals.jobs} jobs, ${totals.results} results, ${volunteers.arrivals} volunteers in all`
@@ -134,6 +135,22 @@ async function printLosses(lab: Lab, dir: string): Promise<void> {
   console.log(`volunteers whose receipts the ledger lacks (goal 0): ${lostPayments}; the ledger ${ledger}`)
   console.log(`the jobs cost ${formatByc(totals.cost)} BYC, and volunteers were credited ${formatByc(credited)} BYC`)
   console.log(`problems that were reported: ${[...problems].sort().join(', ')}`)
+}
+
+/** Follows the manual: moves the journal's archive away, uses the coordinator, and puts the files back. */
+async function runWithoutArchive(dataDir: string, dir: string): Promise<void> {
+  const [archive, moved] = [join(dataDir, 'archive'), join(dir, 'moved')]
+  await rename(archive, moved)
+  await rm(join(dataDir, 'mirror/archive'), { recursive: true })
+  const node = await startNode('coordinator', dataDir, ['--no-containers', '--no-dht'])
+  try {
+    for (const line of ['wallet topup 1', 'wallet balance', 'wallet transactions'])
+      await cliOf(ROOT, dir)(`${line} --data ${dataDir}`)
+  } finally {
+    await node.stop()
+  }
+  await cp(moved, archive, { recursive: true, force: false })
+  await (await startNode('coordinator', dataDir, ['--no-containers', '--no-dht'])).stop()
 }
 
 function printGrowth(first: Sample, last: Sample): void {
@@ -148,7 +165,7 @@ function printGrowth(first: Sample, last: Sample): void {
   row('  heap of the running coordinator', 'MiB', ({ heap }) => heap.running / MIB, false)
   row('  the same after a restart', 'MiB', ({ heap }) => heap.restarted / MIB, false)
   row('time to restart', 'ms', ({ restart }) => restart.ms)
-  row('  CPU time', 'ms', ({ restart }) => restart.cpuMs, false)
+  row('  its CPU time, which depends less on other load', 'ms', ({ restart }) => restart.cpuMs)
   row('data directory', 'MiB', ({ disk }) => disk.all / MIB, false)
   const perResult = (part: keyof Sample['disk']): string =>
     ((last.disk[part] - first.disk[part]) / (last.paidResults - first.paidResults) / KIB).toFixed(2)
