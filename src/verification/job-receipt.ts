@@ -92,7 +92,7 @@ export const BatchLineSchema = Type.Object(
   {
     batch: Count,
     worker: PeerId,
-    /** verified passes that it had for the app when the batch was closed */
+    /** verified passes that it had for the app when the batch was closed; half of them under a sampled checker */
     passes: Count,
     /** indexes of the audited results */
     drawn: Type.Array(Count, { maxItems: MAX_BATCH_RESULTS }),

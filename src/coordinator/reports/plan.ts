@@ -4,7 +4,7 @@ import { formatByc, parseByc } from '../../model/bytechip.ts'
 import type { JobError } from '../../model/job.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
 import { runsHere } from '../verification/local-checks.ts'
-import { executionsOf, isAdaptive, hasSampledChecker } from '../verification/policy.ts'
+import { executionsOf, isAdaptive, hasSampledChecker, passesForAudits } from '../verification/policy.ts'
 import { auditRate } from '../../verification/worker-reputation.ts'
 import type { ChunkCount } from '../io/partition.ts'
 import { reportedObstacles } from '../reported-obstacles.ts'
@@ -278,7 +278,7 @@ function checkerPlan(
     const passes = passesFor(state, job, worker.peer, now)
     const unproven = hasSampledChecker(job) ? Math.max(0, job.policy.establishedAfter - passes) : chunks
     const sampled = Math.max(0, chunks - unproven)
-    checks += chunks - sampled + sampled * auditRate(passes + unproven + sampled / 2, job.policy)
+    checks += chunks - sampled + sampled * auditRate(passesForAudits(job, passes + unproven + sampled / 2), job.policy)
   }
   return { text, checks: toHundredths(checks / Math.max(1, count)) }
 }

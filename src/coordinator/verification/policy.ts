@@ -57,6 +57,14 @@ export function usesReputation(job: Job): boolean {
   return isAdaptive(job) || hasSampledChecker(job)
 }
 
+/**
+ * The passes that set a proven worker's audit rate. Under a sampled checker they count half: the worker verifies
+ * nobody, so audits are the only way to catch it, and a newcomer that replaces it is proven sooner.
+ */
+export function passesForAudits(job: Job, passes: number): number {
+  return hasSampledChecker(job) ? Math.floor(passes / 2) : passes
+}
+
 /** Independent results a chunk is expected to need at most, before anything goes wrong. */
 export function plannedReplicas(job: Job): number {
   return fixedReplicas(job) ?? 2

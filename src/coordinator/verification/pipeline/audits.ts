@@ -35,7 +35,7 @@ import { filesDueMs, owesFiles, readyForFilesSince } from './awaited-files.ts'
 import { scansPool } from '../../scheduling/pool-scans.ts'
 import { countSample } from './coverage.ts'
 import { mustBeChecked } from '../../result-feed.ts'
-import { hasSampledChecker } from '../policy.ts'
+import { hasSampledChecker, passesForAudits } from '../policy.ts'
 import { requestCheck } from './checker-verdicts.ts'
 
 // An established worker's results are audited in batches. When a batch closes, a random draw selects results for other
@@ -129,7 +129,7 @@ function closeBatch(turn: Turn, job: Job, worker: string, members: readonly Memb
     attempt.epoch,
     attempt.commitment.hash
   ])
-  const passed = passesFor(turn.state, job, worker, turn.now, committed[0]?.attempt.network)
+  const passed = passesForAudits(job, passesFor(turn.state, job, worker, turn.now, committed[0]?.attempt.network))
   const rate = auditRate(passed, job.policy)
   const isFirst = !job.live.auditedWorkers.has(worker) && !hasOpenAudit(job, worker)
   const rounding = acceptsRandomRounding(turn, worker) && !isFirst ? 'random' : 'up'
