@@ -69,7 +69,7 @@ it('refuses volunteers if the checker inherits the need for a GPU', async () => 
 
 it('plans the checks of a checker that needs no GPU', async () => {
   const plan = await network.api.call('POST', '/v1/computing/jobs/plan', await request(await push(WITHOUT_GPU), 4))
-  expect(plan).toMatchObject({ placed: true, executions: { typical: 1 }, checker: { checks: 1 } })
+  expect(plan).toMatchObject({ placed: true, executions: { typical: 1 }, checker: expect.stringContaining('check.py') })
 })
 
 it('gives a GPU app to volunteers, and checks their results without one', async () => {

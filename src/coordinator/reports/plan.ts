@@ -4,7 +4,7 @@ import { formatByc, parseByc } from '../../model/bytechip.ts'
 import type { JobError } from '../../model/job.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
 import { runsHere } from '../verification/local-checks.ts'
-import { executionsOf, isAdaptive, hasSampledChecker, passesForAudits } from '../verification/policy.ts'
+import { executionsOf, isAdaptive } from '../verification/policy.ts'
 import { auditRate } from '../../verification/worker-reputation.ts'
 import type { ChunkCount } from '../io/partition.ts'
 import { reportedObstacles } from '../reported-obstacles.ts'
@@ -96,8 +96,8 @@ export interface JobPlan {
   readonly browserTabs?: TabSupport
   /** runs per accepted chunk, including verification */
   readonly executions: Band<number>
-  /** for an app with `checker_config`: what its checker does, and how often per chunk it is expected to run */
-  readonly checker?: { readonly text: string; readonly checks: number } | undefined
+  /** for an app with `checker_config`: what its checker does */
+  readonly checker?: string | undefined
   readonly price: {
     readonly chunk: Band<string>
     readonly total: Band<string>
@@ -160,7 +160,7 @@ export function planOf(state: CoordinatorState, job: Job, chunks: ChunkCount, no
     sharedAddress: sharedAddressAmong(able),
     browserTabs: tabSupportOf(state, job, now),
     executions,
-    checker: checkerPlan(turn, job, able, chunks.count),
+    checker: describeChecker(job.record.spec.app.manifest),
     price,
     ...(eta && { eta }),
     ...fundsEnd(withdrawable(turn, job), parseByc(price.total.typical), chunks.count, eta),
@@ -259,28 +259,6 @@ function executionBand(turn: Turn, job: Job, workers: readonly WorkerView[], cou
     typical: toHundredths(expected),
     high: toHundredths(Math.max(expected * RERUN_FACTOR, unproven && count <= establishedAfter ? MAX_UNPROVEN_RUNS : 0))
   }
-}
-
-/** Trusted workers' results are not checked, and newcomers' always are. */
-function checkerPlan(
-  { state, now }: Turn,
-  job: Job,
-  workers: readonly WorkerView[],
-  count: number
-): JobPlan['checker'] {
-  const text = describeChecker(job.record.spec.app.manifest)
-  if (text === undefined) return undefined
-  const slots = workers.reduce((sum, worker) => sum + slotsOf(worker), 0)
-  let checks = 0
-  for (const worker of workers) {
-    if (reputationLevelOf(state, job, worker.peer, now) === 'trusted') continue
-    const chunks = (count * slotsOf(worker)) / slots
-    const passes = passesFor(state, job, worker.peer, now)
-    const unproven = hasSampledChecker(job) ? Math.max(0, job.policy.establishedAfter - passes) : chunks
-    const sampled = Math.max(0, chunks - unproven)
-    checks += chunks - sampled + sampled * auditRate(passesForAudits(job, passes + unproven + sampled / 2), job.policy)
-  }
-  return { text, checks: toHundredths(checks / Math.max(1, count)) }
 }
 
 function priceBand(
