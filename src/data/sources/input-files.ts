@@ -46,7 +46,7 @@ export async function openSource(address: string, options: SourceOptions = {}): 
     throw new NightshiftError(
       'NS_E_INPUT_UNREADABLE',
       `cannot read the input ${address === '-' ? 'from stdin' : address}: ${reason}`,
-      { remedy: 'check the path given with --input and that this user may read it', cause: error }
+      { remedy: 'check the path, and that this user may read it', cause: error }
     )
   }
 }
