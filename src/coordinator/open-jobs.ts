@@ -46,7 +46,7 @@ export function requireSpaceFor(job: Job, count: number): void {
 
 /** Enough of a chunk's hash to tell other data under its key. Keys stay as long as their job. */
 export function keyDigestOf({ sha256 }: Pick<ChunkRef, 'sha256'>): string {
-  return sha256.slice(0, 24)
+  return sha256.slice(0, 16)
 }
 
 /** Appends chunks whose keys are new. */

@@ -136,14 +136,16 @@ async function latencies(pool: VolunteerPool): Promise<readonly Measurement[]> {
 interface Footprint {
   readonly memoryMiB: number
   readonly diskMiB: number
+  readonly unmirroredMiB: number
 }
 
 /** Own workers leave next to nothing in the ledger. Each chunk has an input of its own. */
 async function growth(): Promise<readonly Measurement[]> {
   const [few, many] = [20_000 * SCALE, 200_000 * SCALE]
   const [before, after] = [await footprintAfter(few), await footprintAfter(many)]
-  return (['memoryMiB', 'diskMiB'] as const).map(figure => ({
-    name: `coordinator's ${figure.replace('MiB', '')} after ${many} consumed chunks`,
+  const names = { memoryMiB: 'memory', diskMiB: 'disk', unmirroredMiB: "disk without the ledger's mirror" }
+  return (['memoryMiB', 'diskMiB', 'unmirroredMiB'] as const).map(figure => ({
+    name: `coordinator's ${names[figure]} after ${many} consumed chunks`,
     value: `${after[figure].toFixed(0)} MiB`,
     baseline: `${before[figure].toFixed(0)} MiB after ${few}, which it may be twice of`,
     ratio: (2 * before[figure]) / after[figure],
@@ -163,9 +165,11 @@ async function footprintAfter(chunks: number): Promise<Footprint> {
     await cluster.coordinator.stop()
     restarted = await startNode('coordinator', dataDir)
     await untilIdle(restarted)
-    const { stdout } = await run('du', ['-sk', dataDir])
+    const mebibytes = async (dir: string): Promise<number> =>
+      Number.parseInt((await run('du', ['-sk', dir])).stdout) / 1024
+    const [diskMiB, mirrorMiB] = [await mebibytes(dataDir), await mebibytes(join(dataDir, 'mirror'))]
     if (process.env['NIGHTSHIFT_BENCH_DETAILS']) console.log((await run('du', ['-k', dataDir])).stdout)
-    return { memoryMiB: Number(/VmRSS:\s+(\d+)/.exec(status)?.[1]) / 1024, diskMiB: Number.parseInt(stdout) / 1024 }
+    return { memoryMiB: Number(/VmRSS:\s+(\d+)/.exec(status)?.[1]) / 1024, diskMiB, unmirroredMiB: diskMiB - mirrorMiB }
   } finally {
     await restarted?.stop()
     await cluster.close()
@@ -188,5 +192,5 @@ async function feed(client: Nightshift, app: string, chunks: number): Promise<vo
 
 async function untilIdle({ process: { pid = 0 } }: StartedNode): Promise<void> {
   const ticks = async (): Promise<number> => Number((await readFile(`/proc/${pid}/stat`, 'utf8')).split(' ')[13])
-  for (let before = -Infinity; (await ticks()) - before > 20; await delay(5000)) before = await ticks()
+  for (let before = -Infinity; (await ticks()) - before > 20; await delay(20_000)) before = await ticks()
 }
