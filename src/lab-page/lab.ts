@@ -48,7 +48,12 @@ function newsItem({ at, text }: NonNullable<LabView['news']>[number]): HTMLEleme
   return element('li', element('time', date), element('div', text))
 }
 
-function jobItem({ title, state, done, total }: ShownJob): HTMLElement {
+function jobItem({ title, state, done, total, resultsPerHour }: ShownJob): HTMLElement {
+  if (resultsPerHour !== undefined) {
+    const results = `${countText(done)} ${done === 1 ? 'result' : 'results'} so far`
+    const rate = resultsPerHour > 0 ? `, ${countText(resultsPerHour)} an hour` : ''
+    return element('li', element('p', element('bdi', title), element('span', results + rate)))
+  }
   const counts = total === 0 ? 'starting' : `${countText(done)} of ${countText(total)}`
   return progressItem(element('bdi', title), state === 'running' ? counts : state, done, total)
 }

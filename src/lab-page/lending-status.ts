@@ -100,8 +100,8 @@ export class LendingStatus {
 function taskItem(task: TabTask, { jobs }: LabView, download: TabDownloads['current']): HTMLElement {
   const { app, job, chunk, since, isOfMember, isDownloading, expectedMs } = task
   const shown = jobs.find(({ id }) => id === job)
-  const part =
-    shown === undefined ? `part ${countText(chunk + 1)}` : `part ${countText(chunk + 1)} of ${countText(shown.total)}`
+  const hasTotal = shown !== undefined && shown.resultsPerHour === undefined
+  const part = `part ${countText(chunk + 1)}${hasTotal ? ` of ${countText(shown.total)}` : ''}`
   const title = element('span', isOfMember ? "A member's job: " : '', element('bdi', shown?.title ?? app), `, ${part}`)
   if (isDownloading && download !== undefined) {
     const { done, total } = download

@@ -50,6 +50,8 @@ export interface ShownJob {
   readonly state: 'running' | 'finished' | 'stopped'
   readonly done: number
   readonly total: number
+  /** only while the job takes further chunks, when `total` means nothing */
+  readonly resultsPerHour?: number
 }
 
 /** The body of `/lab.json`. It is public, so it has nothing of other jobs, and no volunteer's address or key. */

@@ -9,6 +9,7 @@ import { replaceFile } from '../fs/replace-file.ts'
 import { type BundleOffer, isValidOffer } from '../model/bundle.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { publicNameOf, visibleLine } from '../model/invitation.ts'
+import type { JobView } from '../model/job.ts'
 import {
   type LabView,
   MAX_PICTURE_BYTES,
@@ -136,14 +137,14 @@ export class LabPage {
 
   /**
    * @param id a job's id, or a unique prefix
-   * @param title default: the app's name, since the job's may have that of its input
+   * @param title default: the job's name, without that of its input
    */
   async showJob(user: User, id: string, title?: string): Promise<void> {
     const { jobList } = this.#context
     const { order } = jobList.get(user, id)
     const source = jobList.sourceOf(order.id)
-    const [app = ''] = (source.has(order.id) ? source.get(order.id).app : order.app).split('@')
-    const shown = { id: order.id, title: visibleLine(title ?? '').slice(0, MAX_TITLE_CHARS) || app }
+    const name = title ?? withoutInput(order.name, source.has(order.id) ? source.get(order.id) : order)
+    const shown = { id: order.id, title: visibleLine(name).slice(0, MAX_TITLE_CHARS) || order.app }
     const stays = (other: string): boolean => other !== shown.id && jobList.isVisible(user, other)
     await this.#change(({ jobs }) => ({ jobs: [shown, ...jobs.filter(job => stays(job.id))] }))
   }
@@ -195,9 +196,11 @@ export class LabPage {
   #progressOf({ id, title }: PageSettings['jobs'][number]): ShownJob[] {
     const source = this.#context.jobList.sourceOf(id)
     if (!source.has(id)) return []
-    const { state, endedAt, chunks } = source.get(id)
-    const ended = state === 'COMPLETED' ? 'finished' : 'stopped'
-    return [{ id, title, state: endedAt === undefined ? 'running' : ended, done: chunks.done, total: chunks.total }]
+    const { state, endedAt, chunks, open } = source.get(id)
+    const shown = { id, title, done: chunks.done, total: chunks.total }
+    if (endedAt !== undefined) return [{ ...shown, state: state === 'COMPLETED' ? 'finished' : 'stopped' }]
+    if (open?.isClosed === false) return [{ ...shown, state: 'running', resultsPerHour: open.resultsPerHour }]
+    return [{ ...shown, state: 'running' }]
   }
 
   /** @param upload the hash of content that the new settings need */
@@ -218,6 +221,12 @@ export class LabPage {
       for (const name of await readdir(this.fileOf(''))) if (!used.includes(name)) await removeFile(this.fileOf(name))
     })
   }
+}
+
+/** Clients of all releases call an unnamed job "APP on INPUT", and an input's name may be confidential. */
+function withoutInput(name: string, { app, isCommandJob }: Pick<JobView, 'app' | 'isCommandJob'>): string {
+  const [start = ''] = name.split(' on ')
+  return isCommandJob === true || start === app.split('@')[0] ? start : name
 }
 
 function withEntry(list: readonly string[], entry: string, isIn: boolean): readonly string[] {

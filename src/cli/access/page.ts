@@ -17,7 +17,7 @@ export function define(command: Command, run: Run): void {
   withCoordinator(withOutput(command)).allowExcessArguments(false).action(run(status))
   withCoordinator(addCommand(command, 'about <file>', 'describe the lab, in Markdown')).action(run(about))
   withCoordinator(addCommand(command, 'show <job>', "show a job's title and progress"))
-    .option('--title <text>', "default: the app's name")
+    .option('--title <text>', "default: the job's name, without that of its input")
     .option('--remove', 'take it off the page')
     .action(run(editList('jobs')))
   withCoordinator(addCommand(command, 'news <text>', "add a line of news with today's date"))

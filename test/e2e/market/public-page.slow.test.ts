@@ -18,7 +18,7 @@ import { selfSignedCertificate } from '../../support/certificate.ts'
 import { nightshift, until } from '../../support/command.ts'
 import { Api, ended, launch, type StartedNode } from '../../support/nodes.ts'
 import { nodesOfEachTest } from '../../support/nodes-of-test.ts'
-import { submitNoops } from '../../support/wasm.ts'
+import { compileWat, NOOP, pushWasm, submitNoops } from '../../support/wasm.ts'
 import { bridgeTo, upgradeStatus } from '../../support/websocket-bridge.ts'
 import { ROOT } from '../../upgrade/releases.ts'
 import { API_PROTOCOL } from '../../../src/network/api-stream.ts'
@@ -177,8 +177,8 @@ describe("a lab's public page", () => {
     expect((await labAt(link)).teams).toHaveLength(1)
   })
 
-  it('serves only pictures and bundles, and titles a job by its app', async () => {
-    const { node, run, invite, api } = await startLab()
+  it('serves only pictures and bundles', async () => {
+    const { node, run, invite } = await startLab()
     const { link } = await invite('--web')
     const refusal = async (...args: string[]) => (await run<{ error?: { code: string } }>('page', ...args)).error?.code
     const file = async (name: string, content: string | Buffer): Promise<string> => {
@@ -209,13 +209,27 @@ describe("a lab's public page", () => {
     for (const bad of ["https://lab.example/'; id #", 'file:///etc/passwd', 'https://lab.example/\n'])
       expect(await refusal('download', bundle, '--url', bad), bad).toBe('NS_E_USAGE')
     await run('page', 'download', bundle, '--url', url)
-    const job = await submitNoops(api, 1)
-    await run('page', 'show', job)
-    await until(async () => (await labAt(link)).jobs.length === 1)
     const [sha256] = execFileSync('sha256sum', [bundle], { encoding: 'utf8' }).split(' ')
-    const { app } = await run<{ app: string }>('job', 'describe', job)
-    expect(await labAt(link)).toMatchObject({ download: { name, url, sha256 }, jobs: [{ title: app.split('@')[0] }] })
+    await expect
+      .poll(async () => await labAt(link), { timeout: 30_000 })
+      .toMatchObject({ download: { name, url, sha256 } })
     expect((await fetch(`${link}download`)).status).toBe(404)
+  })
+
+  it("shows a job's own name but not its input's, and no total of an open job", async () => {
+    const { run, invite, api } = await startLab()
+    const { link } = await invite('--web')
+    const input = join(nodes.dir, 'patients-oslo.csv')
+    await writeFile(input, 'a\n')
+    const app = await pushWasm(api, 'noop', await compileWat(NOOP))
+    for (const options of [[], ['--open', '--name', 'Melt on Greenland']]) {
+      const { id } = await run<{ id: string }>('job', 'run', '--app', app, '--input', input, '--detach', ...options)
+      await run('page', 'show', id)
+    }
+    await expect
+      .poll(async () => (await labAt(link)).jobs, { timeout: 30_000 })
+      .toMatchObject([{ title: 'Melt on Greenland', resultsPerHour: expect.any(Number) }, { title: 'noop' }])
+    expect((await labAt(link)).jobs[1]).not.toHaveProperty('resultsPerHour')
   })
 
   it('is served with TLS, and sends plain HTTP there', async () => {
