@@ -36,7 +36,7 @@ if (process.argv.includes('--proto')) {
 } else {
   // directories count too, since only they show that a file was removed
   const sources = readdirSync('src', { recursive: true, encoding: 'utf8' }).map(name => join('src', name))
-  const scripts = ['build', 'code-cache', 'dashboard', 'lab-page', 'notices', 'tab'].map(name => `scripts/${name}.mjs`)
+  const scripts = ['scripts/build.mjs', ...readdirSync('scripts/build').map(name => join('scripts/build', name))]
   const inputs = ['package.json', 'package-lock.json', ...scripts, ...sources.filter(path => !GENERATED.test(path))]
   await runIfStale('build', 'dist/licenses.txt', inputs)
 }

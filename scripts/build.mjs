@@ -6,11 +6,11 @@ import { isBuiltin } from 'node:module'
 import { join, relative, sep } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { rolldown } from 'rolldown'
-import { writeCodeCache } from './code-cache.mjs'
-import { buildDashboard } from './dashboard.mjs'
-import { buildLabPage } from './lab-page.mjs'
-import { writeNotices } from './notices.mjs'
-import { buildTab } from './tab.mjs'
+import { writeCodeCache } from './build/code-cache.mjs'
+import { buildDashboard } from './build/dashboard.mjs'
+import { buildLabPage } from './build/lab-page.mjs'
+import { writeNotices } from './build/notices.mjs'
+import { buildTab } from './build/tab.mjs'
 
 const root = fileURLToPath(new URL('..', import.meta.url))
 const dist = join(root, 'dist')

@@ -2,8 +2,8 @@
 // keeps Node out of what runs in browsers.
 import { cruise, format } from 'dependency-cruiser'
 import config from '../config/dependency-cruiser.cjs'
-import { portabilityProblems } from './check-portable.mjs'
-import { TAB_PROGRAMS } from './tab.mjs'
+import { portabilityProblems } from './lib/check-portable.mjs'
+import { TAB_PROGRAMS } from './build/tab.mjs'
 
 /** Imports against the main direction, which only a contrived interface could remove. */
 const EXCEPTIONS = new Map([

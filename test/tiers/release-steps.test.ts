@@ -22,5 +22,5 @@ it.for([
     commit; release
     echo 1 >${changed}; commit; release
     cat $state/ran`
-  expect(execFileSync('bash', ['-c', script, resolve('scripts/release-steps')], { cwd }).toString()).toBe(expected)
+  expect(execFileSync('bash', ['-c', script, resolve('scripts/lib/release-steps')], { cwd }).toString()).toBe(expected)
 })

@@ -67,7 +67,7 @@ describe.each(Object.entries({ nodeTimers, browserTimers }))('%s', (_, timers) =
 })
 
 it('check:layers finds Node in what a browser loads, and only there', async () => {
-  const script = new URL('../../scripts/check-portable.mjs', import.meta.url).href
+  const script = new URL('../../scripts/lib/check-portable.mjs', import.meta.url).href
   const { portabilityProblems } = (await import(script)) as {
     portabilityProblems: (entries: string[]) => Promise<string[]>
   }

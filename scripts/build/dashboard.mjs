@@ -6,7 +6,7 @@ import { promisify } from 'node:util'
 import { brotliCompress, constants, gzip } from 'node:zlib'
 
 /** Build inputs, excluding packages. */
-const SOURCES = ['src/dashboard', 'src/model', 'package-lock.json', 'scripts/dashboard.mjs']
+const SOURCES = ['src/dashboard', 'src/model', 'package-lock.json', 'scripts/build/dashboard.mjs']
 
 /**
  * Returns the package files bundled into the dashboard.
