@@ -143,7 +143,7 @@ export class LabPage {
     const { jobList } = this.#context
     const { order } = jobList.get(user, id)
     const source = jobList.sourceOf(order.id)
-    const name = title ?? withoutInput(order.name, source.has(order.id) ? source.get(order.id) : order)
+    const name = title ?? withoutInput(order, source.has(order.id) ? source.get(order.id) : undefined)
     const shown = { id: order.id, title: visibleLine(name).slice(0, MAX_TITLE_CHARS) || order.app }
     const stays = (other: string): boolean => other !== shown.id && jobList.isVisible(user, other)
     await this.#change(({ jobs }) => ({ jobs: [shown, ...jobs.filter(job => stays(job.id))] }))
@@ -224,9 +224,11 @@ export class LabPage {
 }
 
 /** Clients of all releases call an unnamed job "APP on INPUT", and an input's name may be confidential. */
-function withoutInput(name: string, { app, isCommandJob }: Pick<JobView, 'app' | 'isCommandJob'>): string {
+function withoutInput({ name, app }: Pick<JobView, 'name' | 'app'>, job: JobView | undefined): string {
   const [start = ''] = name.split(' on ')
-  return isCommandJob === true || start === app.split('@')[0] ? start : name
+  // the app may have been given by its name, version or hash
+  const isApp = [app, job?.app].some(reference => reference?.split('@')[0] === start.split('@')[0])
+  return isApp || job?.isCommandJob === true ? start : name
 }
 
 function withEntry(list: readonly string[], entry: string, isIn: boolean): readonly string[] {

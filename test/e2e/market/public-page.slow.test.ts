@@ -228,7 +228,7 @@ describe("a lab's public page", () => {
     }
     await expect
       .poll(async () => (await labAt(link)).jobs, { timeout: 30_000 })
-      .toMatchObject([{ title: 'Melt on Greenland', resultsPerHour: expect.any(Number) }, { title: 'noop' }])
+      .toMatchObject([{ title: 'Melt on Greenland', resultsPerHour: expect.any(Number) }, { title: app }])
     expect((await labAt(link)).jobs[1]).not.toHaveProperty('resultsPerHour')
   })
 
