@@ -129,10 +129,14 @@ def test_waits_across_a_restart_of_the_coordinator(cluster: Machine, app: Path) 
             aborted.abort()
             with pytest.raises(NightshiftError, match="NS_E_ABORTED"):
                 aborted.wait()
+            open_job = client.open("hello", name="restarted")
             cluster.kill("coordinator")
+            updated = threads.submit(open_job.update, budget="7")
         finally:
             cluster.cli("up", "--name", "laptop")
     assert json.loads(results.result()[0].read())["words"] == 2
+    assert updated.result()["budget"] == "7"
+    open_job.abort()
 
 
 def test_feeds_an_open_job_and_continues_from_its_cursor(app: Path, remote: nightshift.Client) -> None:

@@ -41,8 +41,20 @@ const SLEEPER = /^(busybox\0)?sleep\0\d+\.007\0$/
 
 async function sleepers(): Promise<number> {
   const pids = (await readdir('/proc')).filter(name => /^\d+$/.test(name))
-  const lines = await Promise.all(pids.map(async pid => await readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => '')))
-  return lines.filter(line => SLEEPER.test(line)).length
+  const counts = async (pid: string): Promise<boolean> =>
+    SLEEPER.test(await procFile(pid, 'cmdline')) && (await runsOnWorker(pid))
+  return (await Promise.all(pids.map(counts))).filter(Boolean).length
+}
+
+async function procFile(pid: string, name: string): Promise<string> {
+  return await readFile(`/proc/${pid}/${name}`, 'utf8').catch(() => '')
+}
+
+/** The coordinator runs tasks too, to check them, but they fill no volunteer's slot. */
+async function runsOnWorker(pid: string): Promise<boolean> {
+  if ((await procFile(pid, 'cmdline')).includes('main.js\0worker\0')) return true
+  const parent = /^PPid:\s+([1-9]\d*)/m.exec(await procFile(pid, 'status'))?.[1]
+  return parent !== undefined && (await runsOnWorker(parent))
 }
 
 async function busySlots(pool: VolunteerPool): Promise<Measurement> {

@@ -6,7 +6,7 @@ from collections import deque
 from typing import Any
 
 from ._client import ChunkOutcome, Client, Job
-from ._job_inputs import upload_input
+from ._job_inputs import StrPath, upload_input
 
 MAX_INLINE_BYTES = 64 * 1024
 
@@ -64,6 +64,9 @@ class OpenJob(Job):
         if self._returned > self._stored:
             self._client._call("POST", f"{self._path}/consume", {"cursor": self._returned})
             self._stored = self._returned
+
+    def update(self, *, app: StrPath | None = None, **settings: str | float | bool | list[str]) -> dict[str, Any]:
+        return next(self._client._follow(lambda _: [Job.update(self, app=app, **settings)]))
 
     def close(self) -> dict[str, Any]:
         """Takes no more chunks. The job completes once it has the results of the others."""

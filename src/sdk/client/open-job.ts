@@ -1,6 +1,6 @@
 import { Readable } from 'node:stream'
 import { NightshiftError } from '../../model/errors.ts'
-import type { JobView } from '../../model/job.ts'
+import type { JobUpdate, JobView } from '../../model/job.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { AddedChunk } from '../../model/open-job.ts'
 import { requestWithReconnect } from './follow.ts'
@@ -74,6 +74,10 @@ export class OpenJob extends JobHandle {
     const cursor = this.#returned
     if (cursor > this.#stored) await this.#request(async ({ jobs }) => await jobs.consume(this.id, cursor))
     this.#stored = cursor
+  }
+
+  override async update(change: JobUpdate): Promise<JobView> {
+    return await this.#request(async client => await new JobHandle(client, this.id).update(change))
   }
 
   /** Takes no more chunks. The job completes once it has the results of the others. */

@@ -26,7 +26,7 @@ describe.runIf(process.getuid?.() === 0 && BUSYBOX !== undefined)('an open job o
   }, 600_000)
   afterAll(async () => await machines.close())
 
-  it('loses nothing through a forger, a new app, and kills of the reader and the coordinator', async () => {
+  it('loses nothing through a forger, a new app, and kills of the reader, the coordinator and a worker', async () => {
     await pool.writeApp('old', square(0))
     await pool.writeApp('new', square(1))
     await machines.output('mkdir in; for n in $(seq 12); do echo $n >in/$n; done; touch events')
@@ -46,6 +46,9 @@ describe.runIf(process.getuid?.() === 0 && BUSYBOX !== undefined)('an open job o
     await machines.output(`${trusting} job update ${id} --app ./new`)
     const { chunks } = await pool.json<{ chunks: { isNew: boolean }[] }>(`job add ${id} in/*`)
     expect(chunks.filter(({ isNew }) => isNew)).toHaveLength(6)
+    const { stdout: pid } = await machines.run('jq .pid $(find ~ -name api.json)', { on: 'host1' })
+    process.kill(Number.parseInt(pid), 'SIGKILL')
+    await machines.output('nightshift lend', { on: 'host1' })
     const conflict = await machines.run(`echo 0 >1; echo 13 >13; nightshift job add ${id} 13 1`)
     expect(conflict.stderr).toContain('NS_E_CHUNK_CONFLICT')
     await machines.output(`nightshift job close ${id}; ${read}`)
