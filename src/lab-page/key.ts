@@ -13,7 +13,7 @@ export async function persistKey(): Promise<void> {
   byId('eviction').hidden = isSecureContext && (await navigator.storage.persist().catch(() => false))
 }
 
-export async function exportKey(invitation: string): Promise<void> {
+export async function downloadKey(invitation: string): Promise<void> {
   const key = await loadLender()
     .then(async lender => await lender.exportKey(invitation))
     .catch(() => undefined)

@@ -9,7 +9,7 @@ import {
   TOTALS_KEY
 } from '../model/tab.ts'
 import { byId, setText } from './dom.ts'
-import { BUILD, exportKey, loadLender, persistKey } from './key.ts'
+import { BUILD, downloadKey, loadLender, persistKey } from './key.ts'
 import { showLabFigures } from './lab.ts'
 import { LendingStatus, type ShownStatus, UPGRADED } from './lending-status.ts'
 
@@ -69,7 +69,7 @@ export class LendingControls {
     document.addEventListener('visibilitychange', () => this.#keepAwake())
     this.#lendButton.addEventListener('click', () => void this.#start())
     this.#stopButton.addEventListener('click', () => void this.#stop())
-    byId('export').addEventListener('click', () => void exportKey(this.#lab.invitation))
+    byId('export').addEventListener('click', () => void downloadKey(this.#lab.invitation))
     addEventListener('beforeunload', event => {
       if ((this.#status?.tasks.length ?? 0) > 0) event.preventDefault()
     })

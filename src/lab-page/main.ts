@@ -1,6 +1,6 @@
 import type { LabView } from '../model/lab-page.ts'
 import { byId, setText } from './dom.ts'
-import { exportKey } from './key.ts'
+import { downloadKey } from './key.ts'
 import { showLab } from './lab.ts'
 import { LendingControls } from './lending-controls.ts'
 
@@ -38,7 +38,7 @@ function showClosed(invitation: string): void {
   document.querySelector('main')?.setAttribute('data-state', 'closed')
   setText(byId('state'), 'The lab has closed this page. If this browser has lent here, you can still export its key.')
   Object.assign(byId('key'), { hidden: false, open: true })
-  byId('export').addEventListener('click', () => void exportKey(invitation))
+  byId('export').addEventListener('click', () => void downloadKey(invitation))
 }
 
 const endedInvitation = document.querySelector('main')?.dataset['ended'] ?? ''

@@ -73,7 +73,7 @@ export interface TabStatus {
   /** results that await their check */
   readonly pending?: number
   readonly downloads?: TabDownloads
-  readonly preview?: Preview
+  readonly preview?: ResultPreview
   /** unknown while loading */
   readonly peerId?: string
   /** a warning's code is a reason code, such as the one with which the coordinator refused this worker */
@@ -111,7 +111,7 @@ export interface TabDownloads {
 }
 
 /** The picture in a task's result. */
-export interface Preview {
+export interface ResultPreview {
   readonly app: string
   readonly chunk: number
   /** a data URL of a PNG */

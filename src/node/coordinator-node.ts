@@ -51,7 +51,7 @@ import { RESERVE_BYTES } from '../fs/disk-reserve.ts'
 import { KeepAwake } from './keep-awake.ts'
 import { JobWaits } from '../coordinator/io/job-waits.ts'
 import type { Finding } from '../model/findings.ts'
-import { PROBLEM_CHECK_MS, Problems } from '../service/problems/problems.ts'
+import { PROBLEM_CHECK_MS, ProblemList } from '../service/problems/problems.ts'
 
 const TICK_MS = 250
 const DISK_POLL_MS = 2000
@@ -353,7 +353,7 @@ async function openServices(
   if (options.joinSecret !== undefined) await service.joinTokens.register('deployment', options.joinSecret)
   const pools = opened.add('pools', await Pools.open(io, dataDir, commands, service.joinTokens))
   const onChecked = (found: readonly Finding[]): void => service.webhooks.noteProblems(found)
-  const problems = new Problems({ ...options, ...service, clock: io.clock, onChecked })
+  const problems = new ProblemList({ ...options, ...service, clock: io.clock, onChecked })
   await problems.check()
   opened.every('problem watch', PROBLEM_CHECK_MS, () => void problems.check())
   return { ...service, commands, pools, problems, takeSnapshot: async () => await snapshots.take() }

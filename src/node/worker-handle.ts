@@ -1,5 +1,5 @@
 import type { Reachability } from '../model/machine.ts'
-import type { Preview } from '../model/tab.ts'
+import type { ResultPreview } from '../model/tab.ts'
 import type { PeerIntroduction, UnreachedPeer } from '../protocol/transport.ts'
 import type { OwnerCommand } from '../worker/owner/allowance.ts'
 import type { CoordinatorAccount, DayOfWork, WorkerStatus } from '../worker/reports.ts'
@@ -34,7 +34,7 @@ export interface WorkerNode {
   /** the latest jobs that ran here, newest first */
   readonly history: () => readonly JobOfWork[]
   /** the latest picture that a task has made */
-  readonly preview: () => Preview | undefined
+  readonly preview: () => ResultPreview | undefined
   /** path of the owner's settings, if any */
   readonly ownerFile?: string
   /** control frames sent and received since startup */

@@ -25,7 +25,7 @@ import { Templates } from './templates.ts'
 import { Uploads } from './uploads.ts'
 import { Webhooks } from './webhooks.ts'
 import { LabPage } from './lab-page.ts'
-import type { Problems } from './problems/problems.ts'
+import type { ProblemList } from './problems/problems.ts'
 
 export interface ServiceOptions {
   readonly dataDir: string
@@ -108,7 +108,7 @@ export interface Service extends ServiceParts {
   readonly rights: ContentRights
   readonly coupons: Coupons
   readonly webhooks: Webhooks
-  readonly problems: Problems
+  readonly problems: ProblemList
   readonly pools: Pools
   /** Makes a consistent copy of the data directory inside it, for `nightshift backup`. */
   readonly takeSnapshot: () => Promise<object>

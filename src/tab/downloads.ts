@@ -1,11 +1,11 @@
 import { totalSize } from '../model/files.ts'
 import { LARGE_DOWNLOAD_BYTES, type TabDownloads } from '../model/tab.ts'
 import { abortable } from '../util/deadline.ts'
-import type { Download } from '../worker/job-bundles.ts'
+import type { ContentDownload } from '../worker/job-bundles.ts'
 import type { TabBlobStore } from './blob-store.ts'
 
 /** Measures the downloads of apps and inputs, and holds back large ones until the volunteer allows them. */
-export class Downloads {
+export class DownloadTracker {
   /** bytes by app; the worker's rules deny these apps, so that their tasks go to others and smaller ones run */
   readonly refused = new Map<string, number>()
   readonly #blobs: TabBlobStore
@@ -25,7 +25,7 @@ export class Downloads {
     this.refused.clear()
   }
 
-  readonly run: Download = async ({ app = '' }, content, signal, fetch) => {
+  readonly run: ContentDownload = async ({ app = '' }, content, signal, fetch) => {
     const isHere = await Promise.all(content.map(async ({ sha256 }) => await this.#blobs.has(sha256)))
     const bytes = totalSize(content.filter((_, i) => isHere[i] === false))
     if (bytes > LARGE_DOWNLOAD_BYTES && this.#consent !== undefined) {

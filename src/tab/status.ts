@@ -6,12 +6,12 @@ import { HOUR_MS } from '../model/units.ts'
 import { localKey } from '../worker/attempts.ts'
 import { coordinatorAccounts, workerStatus } from '../worker/reports.ts'
 import type { WorkerState } from '../worker/state.ts'
-import type { Downloads } from './downloads.ts'
+import type { DownloadTracker } from './downloads.ts'
 
 interface Sources {
   readonly state: WorkerState
   readonly settings: { readonly coordinator: string }
-  readonly downloads: Downloads
+  readonly downloads: DownloadTracker
   readonly runMs: ReadonlyMap<string, number>
 }
 

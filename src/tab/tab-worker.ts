@@ -28,7 +28,7 @@ import { finishWorkerTurn, handleWorkerEvent } from '../worker/worker.ts'
 import { TabBlobStore } from './blob-store.ts'
 import { type LabConnection, openConnection } from './connection.ts'
 import type { TabDatabase, Writer } from './database.ts'
-import { Downloads } from './downloads.ts'
+import { DownloadTracker } from './downloads.ts'
 import { resourcesFor, TAB_RULES, tabConfig } from './machine.ts'
 import type { WorkerSettings } from './messages.ts'
 import type { Platforms } from './platforms.ts'
@@ -64,7 +64,7 @@ interface Parts extends TabWorkerInit {
   readonly blobs: TabBlobStore
   readonly locks: ContentLocks
   readonly given: ContentProvenance
-  readonly downloads: Downloads
+  readonly downloads: DownloadTracker
   /** by job, of its latest task */
   readonly runMs: BoundedMap<string, number>
   readonly post: (event: WorkerEvent) => void
@@ -85,7 +85,7 @@ export async function startTabWorker(init: TabWorkerInit): Promise<TabWorker> {
     const apps = { allow: [], deny: [...downloads.refused.keys()] }
     post({ kind: 'owner', news: { rules: { ...TAB_RULES, memberJobs, apps } } })
   }
-  const downloads = new Downloads(blobs, applyRules)
+  const downloads = new DownloadTracker(blobs, applyRules)
   const content = { blobs, downloads, locks: new ContentLocks(), given: new ContentProvenance() }
   const parts = { ...init, ...content, state, store, post, runMs: new BoundedMap<string, number>(MAX_TIMED_JOBS) }
   const inbox = new LeaseInbox(parts)

@@ -34,20 +34,20 @@ export interface JobBundle {
 }
 
 /** Calls `fetch`, which gets a task's app or its input. */
-export type Download = (
+export type ContentDownload = (
   task: Pick<LeasedTask, 'app'>,
   content: readonly BlobRef[],
   signal: AbortSignal,
   fetch: () => Promise<void>
 ) => Promise<void>
 
-export const downloadAtOnce: Download = async (_task, _content, _signal, fetch) => await fetch()
+export const downloadAtOnce: ContentDownload = async (_task, _content, _signal, fetch) => await fetch()
 
 /** Fetches content and pins it for `owner` until released. */
 interface SharedContent {
   readonly fetch: (owner: string, coordinator: string, ref: BlobRef, signal: AbortSignal) => Promise<void>
   readonly release: (owner: string) => void
-  readonly download?: Download | undefined
+  readonly download?: ContentDownload | undefined
 }
 
 /** Few jobs are active at a time. */

@@ -1,6 +1,6 @@
 import { Buffer } from '#buffer'
 import type { BlobStore } from '../model/services.ts'
-import type { Preview } from '../model/tab.ts'
+import type { ResultPreview } from '../model/tab.ts'
 import { MIB } from '../model/units.ts'
 import type { LeasedTask } from './attempts.ts'
 import type { TaskResult } from './state.ts'
@@ -14,14 +14,14 @@ const PNG_START = '89504e470d0a1a0a0000000d49484452'
 /** Keeps the latest `preview.png` among this machine's results, for its owner to see. */
 export class Previews {
   readonly #blobs: BlobStore
-  latest: Preview | undefined
+  latest: ResultPreview | undefined
 
   constructor(blobs: BlobStore) {
     this.#blobs = blobs
   }
 
   /** Leaves out members' jobs: anyone with earnings could otherwise show a picture in the lab's name. */
-  async take(result: TaskResult, { member, app = '', id }: LeasedTask): Promise<Preview | undefined> {
+  async take(result: TaskResult, { member, app = '', id }: LeasedTask): Promise<ResultPreview | undefined> {
     const file = result.ok && member === undefined ? result.files.find(({ path }) => path === 'preview.png') : undefined
     if (file === undefined || file.size > MAX_BYTES) return undefined
     const png = await this.#read(file.sha256).catch(() => undefined)

@@ -28,7 +28,7 @@ import { hex } from '../util/hex.ts'
 import type { Logger } from '../util/logger.ts'
 import { type ContentWait, isBrief, type LeasedTask } from './attempts.ts'
 import { TaskLogBuffer } from './task-log-buffer.ts'
-import { type Download, downloadAtOnce, type JobBundle, JobBundles } from './job-bundles.ts'
+import { type ContentDownload, downloadAtOnce, type JobBundle, JobBundles } from './job-bundles.ts'
 import { announcementViolation, type TaskBounds } from './leases.ts'
 import type { Admission, SlotOccupancy, AdmissionPermit } from './owner/admission.ts'
 import { waitForGate } from './owner/wait-for-gate.ts'
@@ -67,7 +67,7 @@ interface TaskServices {
   /** without it, apps get a `CHECKPOINT_DIR` that is never saved */
   readonly checkpoints?: CheckpointServices
   /** surrounds each download, so that a tab can show it or ask first */
-  readonly download?: Download
+  readonly download?: ContentDownload
   /** called with content that tasks no longer use */
   readonly onUnused: (content: readonly string[]) => void
 }

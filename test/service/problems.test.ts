@@ -5,7 +5,7 @@ import { CoordinatorAccess } from '../../src/coordinator/access/coordinator-acce
 import type { CoordinatorIo } from '../../src/coordinator/io/coordinator-io.ts'
 import { DAY_MS, HOUR_MS } from '../../src/model/units.ts'
 import { JobList } from '../../src/service/job-list.ts'
-import { LAST_BACKUP_FILE, Problems } from '../../src/service/problems/problems.ts'
+import { LAST_BACKUP_FILE, ProblemList } from '../../src/service/problems/problems.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { Bench } from '../coordinator/support.ts'
 import { addVolunteer, alike, JOB, MINUTE, provenPool } from '../simulation/lab/pool.ts'
@@ -21,7 +21,7 @@ async function watchedLab(volunteers: Parameters<typeof provenPool>[1]) {
   const coordinator = new CoordinatorAccess(io)
   const dataDir = await folder()
   const context = { dataDir, clock, coordinator, jobList: new JobList(coordinator.jobs), log: createLogger('silent') }
-  const problems = new Problems({ ...context, onChecked: () => undefined })
+  const problems = new ProblemList({ ...context, onChecked: () => undefined })
   const after = async (ms: number): Promise<readonly string[]> => {
     for (let left = ms; left > 0; left -= 20 * MINUTE) {
       network.quiet(Math.min(left, 20 * MINUTE))

@@ -10,7 +10,7 @@ import { formatTime, present, reasonText } from '../../util/format.ts'
 import { broken, type Finding, note, ok, warning } from '../../model/findings.ts'
 import { describeRestriction } from '../../model/restriction.ts'
 import { isNewer, versionOfAgent } from '../../model/versions.ts'
-import { medianOf } from '../../service/problems/checks.ts'
+import { medianValue } from '../../service/problems/checks.ts'
 
 /** Compares the version that this node runs with the installed one and with those of its peers. */
 export function checkVersions(
@@ -211,7 +211,7 @@ function groups(auctions: readonly SeenAuction[], keyOf: (auction: SeenAuction) 
 
 function marginText(auctions: readonly SeenAuction[]): string {
   const known = auctions.map(({ lostOn }) => lostOn?.perMille).filter(value => value !== undefined)
-  const median = medianOf(known)
+  const median = medianValue(known)
   return median === undefined ? '' : ` by ${Math.round(median / 10)} %${known.length > 1 ? ' (median)' : ''}`
 }
 

@@ -102,7 +102,7 @@ const MAX_CLOCK_SKEW_MS = 5000
 /** Compares this machine's clock with the median of its peers' clocks. */
 export function checkClock(peers: readonly PeerIntroduction[]): Finding {
   const known = peers.map(({ clockAheadMs }) => clockAheadMs).filter(ms => ms !== undefined)
-  const aheadMs = medianOf(known)
+  const aheadMs = medianValue(known)
   if (aheadMs === undefined)
     return note(
       'CLOCK_UNKNOWN',
@@ -119,7 +119,7 @@ export function checkClock(peers: readonly PeerIntroduction[]): Finding {
   )
 }
 
-export function medianOf(values: readonly number[]): number | undefined {
+export function medianValue(values: readonly number[]): number | undefined {
   return [...values].sort((a, b) => a - b)[Math.floor(values.length / 2)]
 }
 

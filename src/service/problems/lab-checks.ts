@@ -14,13 +14,13 @@ export function isOfLab({ code }: Finding): boolean {
 /** A shorter wait for machines or for work is ordinary. */
 const LONG_WAIT_MS = HOUR_MS
 
-export interface WaitingJob {
+export interface StalledJob {
   readonly id: string
   readonly reason: Reason
   readonly waitedMs: number
 }
 
-export function checkWaitingJobs(jobs: readonly WaitingJob[]): readonly Finding[] {
+export function checkWaitingJobs(jobs: readonly StalledJob[]): readonly Finding[] {
   const [job, ...others] = jobs.filter(it => it.waitedMs >= LONG_WAIT_MS).sort((a, b) => b.waitedMs - a.waitedMs)
   if (job === undefined) return []
   const more = others.length === 0 ? '' : `, and ${counted(others.length, 'other')} for over an hour`

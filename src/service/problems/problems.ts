@@ -36,7 +36,7 @@ interface ProblemsContext {
 }
 
 /** What needs the operator's attention: the source for `status`, `doctor`, the dashboard, metrics and webhooks. */
-export class Problems {
+export class ProblemList {
   readonly #context: ProblemsContext
   #current: readonly Finding[] = []
   #waitingSince = new Map<string, number>()

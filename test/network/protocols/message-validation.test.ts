@@ -60,7 +60,7 @@ describe('messages', () => {
       [{ reveal: { ...shown, fileList: shown.files[0]?.content } }, 'reveal.files has 1 elements, 0 are allowed'],
       [{ leaseAck: {} }, 'leaseAck.attempt is missing'],
       [{ leaseAck: { attempt: { ...attempt, jobId: 'j-../../x' } } }, 'not a job id'],
-      [{ leaseAck: { attempt: { ...attempt, chunk: 1_000_000 } } }, '999999'],
+      [{ leaseAck: { attempt: { ...attempt, chunk: 1_000_000_000 } } }, '999999999'],
       [{ noBid: { jobId: attempt.jobId, round: 1 } }, 'noBid.reason is missing'],
       [{ recall: { attempt, reason: { code: 'X', text: 'x'.repeat(2001) } } }, '2001 characters, 2000'],
       [

@@ -1,4 +1,4 @@
-import type { Preview } from '../../../model/tab.ts'
+import type { ResultPreview } from '../../../model/tab.ts'
 import type { JobOfWork } from '../../../node/work-history.ts'
 import type { CurrentJob } from '../../../worker/current-work.ts'
 import type { WorkerStatus } from '../../../worker/reports.ts'
@@ -15,7 +15,7 @@ export function Contribution({ status }: { status: WorkerStatus }) {
   const { jobs = [], running, total = { earned: '0', accepted: 0, runMs: 0 }, today } = status
   const history = useApiQuery<{ jobs: readonly JobOfWork[] }>('/v1/owner/history', 5000).data?.jobs ?? []
   const commands = running.filter(task => !jobs.some(job => isSameJob(job, task)))
-  const { preview } = useApiQuery<{ preview?: Preview }>('/v1/owner/preview', 3000).data ?? {}
+  const { preview } = useApiQuery<{ preview?: ResultPreview }>('/v1/owner/preview', 3000).data ?? {}
   const [last] = history
   return (
     <section className="night" aria-labelledby="headline">
