@@ -57,7 +57,8 @@ it('a release tarball installs offline without a compiler, runs a job and ships 
     'docs',
     'examples',
     'node_modules',
-    'package.json'
+    'package.json',
+    'python'
   ])
 
   await writeFile(join(folder, 'input.txt'), 'a\nb\n')

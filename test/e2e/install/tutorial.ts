@@ -11,7 +11,7 @@ export async function followTutorial(installation: string): Promise<void> {
   await machines.addMachine('host1', { behindNat: true })
   const { output } = await followTranscript(machines, await readFile(join(installation, 'docs/tutorial.md'), 'utf8'), {
     prompts: { laptop: 'laptop', desktop: 'desktop', volunteer: 'host1' },
-    placeholders: { CODE: '\\S+', INVITATION: 'nsinvite_\\w+', JOB: '\\S+', PID: '\\d+' }
+    placeholders: { CODE: '\\S+', INVITATION: 'nsinvite_\\w+', JOB: '\\S+' }
   })
   expect(Number(/^you have ([\d.]+) BYC/m.exec(output)?.[1])).toBeGreaterThan(0)
 }
