@@ -57,6 +57,7 @@ export function testLending(names: readonly BrowserName[]): void {
     }
     await lab.addApp('primes', 'primes.c')
     await lab.addApp('squares', 'squares.py')
+    await lab.addApp('behaviour', 'behaviour.py')
     ;[volunteer] = await Promise.all([lab.addVolunteer(), lab.addNumpy('squares')])
   })
   afterAll(async () => {
@@ -118,6 +119,10 @@ export function testLending(names: readonly BrowserName[]): void {
 
   it('exports a key whose earnings pay for a job', async () => {
     const [{ tab }] = visitors as [Visitor]
+    // A bid covers the job's timeout of 2 s, which is more than a fast machine has earned so far.
+    await lab.run('behaviour', ['spin-5'], `--replicas ${(await lab.workers()).length}`)
+    const paid = (await lab.worker(await peerOf(tab)))?.earned
+    await expect.poll(async () => await totalsOf(tab), { timeout: 30_000 }).toMatchObject({ earned: paid })
     await writeFile(lab.machines.path('..', volunteer, 'key.json'), await tab.evaluate<string>(EXPORT_KEY))
     const refused = await lab.machines.run('echo {} >other.json; nightshift wallet import other.json', {
       on: volunteer
