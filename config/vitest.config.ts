@@ -2,12 +2,18 @@ import { availableParallelism } from 'node:os'
 import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config'
 import { passedFiles, progressReporter } from '../test/tiers/tiers.ts'
 import { failureReporter } from '../test/support/failure-reporter.ts'
+import { outcomeReporter } from '../test/tiers/skips.ts'
 import { timeReporter } from '../test/tiers/times.ts'
 import { FULL } from '../test/support/full.ts'
 
-const { NIGHTSHIFT_TEST_PROGRESS: progress, NIGHTSHIFT_TEST_STAGE: stage } = process.env
+const {
+  NIGHTSHIFT_TEST_PROGRESS: progress,
+  NIGHTSHIFT_TEST_STAGE: stage,
+  NIGHTSHIFT_TEST_OUTCOMES: outcomes
+} = process.env
 const isResumable = progress !== undefined && stage !== undefined
 const recorders = isResumable ? [progressReporter(stage, progress)] : []
+if (outcomes !== undefined) recorders.push(outcomeReporter(outcomes))
 const passed = isResumable ? passedFiles(stage, progress) : []
 const SLOW = FULL || process.env['NIGHTSHIFT_TEST_SLOW'] === '1'
 const longerTiers = [...(FULL ? [] : ['test/**/*.full.test.ts']), ...(SLOW ? [] : ['test/**/*.slow.test.ts'])]
