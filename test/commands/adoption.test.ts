@@ -27,7 +27,7 @@ it('commits each command once through disconnections, kills and restarts, and le
     if (spec.inPlace === true) expect(new Set(run.starts).size).toBe(run.starts.length)
     else expect([...run.committed.values()].filter(({ exitCode }) => exitCode !== 0)).toEqual([])
   })
-  fc.assert(property, { seed: 1, numRuns: 200 })
+  fc.assert(property, { numRuns: 200 })
 })
 
 it('repeats nothing after outages and restarts that are shorter than the commands', () => {
@@ -46,7 +46,7 @@ it('repeats nothing after outages and restarts that are shorter than the command
     expect(run.starts.toSorted((a, b) => a - b)).toEqual([...seconds.keys()])
     expect(run.losses()).toBeUndefined()
   })
-  fc.assert(property, { seed: 1, numRuns: 30 })
+  fc.assert(property, { numRuns: 30 })
 })
 
 it('starts a copy on an idle machine once the absence has lasted as long as a command, and counts the loss', () => {

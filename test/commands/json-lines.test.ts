@@ -13,7 +13,7 @@ it('reads the same values however the body is split', async () => {
     await readJsonLines(Readable.from(pieces), 1000, value => received.push(value))
     expect(received).toEqual(sent)
   })
-  await fc.assert(property, { seed: 1 })
+  await fc.assert(property)
 })
 
 it.each([

@@ -35,7 +35,7 @@ it('remembers sequence numbers as a Set does', () => {
       expect(set.size).toBe(oracle.add(seq).size)
     }
   })
-  fc.assert(property, { seed: 1 })
+  fc.assert(property)
 })
 
 it('keeps exactly the complete replies, however the stream is split or cut off', () => {
@@ -56,7 +56,7 @@ it('keeps exactly the complete replies, however the stream is split or cut off',
       expect([replies.count, text(replies.complete())]).toEqual([whole.length, whole.join('')])
     }
   )
-  fc.assert(property, { seed: 1 })
+  fc.assert(property)
 })
 
 it.each([true, false])("waits a while for a worker on the caller's machine (it comes: %s)", comes => {

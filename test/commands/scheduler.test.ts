@@ -107,7 +107,7 @@ it('gives each command one result and each slot one command, whatever machines d
     expect(run.results.map(({ seq }) => seq).sort((a, b) => a - b)).toEqual([...durations.keys()])
     if (spec.inPlace === true) expect(new Set(run.starts).size).toBe(run.starts.length)
   })
-  fc.assert(property, { seed: 1, numRuns: 300 })
+  fc.assert(property, { numRuns: 300 })
 })
 
 it('spreads slow commands that were queued behind quick ones over all slots', () => {

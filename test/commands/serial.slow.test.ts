@@ -18,7 +18,7 @@ afterAll(async () => {
 })
 
 it('gives the files of some serial order on two machines', async () => {
-  await expectSerialOutcomes(client, cluster.project, { seed: 2, numRuns: 10 })
+  await expectSerialOutcomes(client, cluster.project, { numRuns: 10 })
 })
 
 describe("without the caller's machine", () => {
@@ -26,6 +26,6 @@ describe("without the caller's machine", () => {
 
   it.each(['all', 'snapshot'])('does so when %s is shared', async share => {
     vi.stubEnv('NIGHTSHIFT_SHARE', share)
-    await expectSerialOutcomes(client, cluster.project, { seed: 3, numRuns: 8 })
+    await expectSerialOutcomes(client, cluster.project, { numRuns: 8 })
   })
 })

@@ -184,7 +184,7 @@ describe('netting', () => {
       expect(A.balance('user:local')).toBe(B.balance('user:local'))
       netted += A.balance('user:local')
     })
-    await fc.assert(property, { seed: 1, numRuns: 12, endOnFailure: true })
+    await fc.assert(property, { numRuns: 12, endOnFailure: true })
     expect(netted).toBeGreaterThan(200n)
   })
 })

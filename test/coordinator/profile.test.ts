@@ -25,7 +25,7 @@ describe('task table', () => {
       const { tasks } = taskTable(profile, { ...SLOWEST, descending, offset, limit }, String)
       expect(tasks.map(({ chunk }) => chunk)).toEqual(expected)
     })
-    fc.assert(property, { seed: 1, numRuns: 200 })
+    fc.assert(property, { numRuns: 200 })
   })
 
   it('sorts and summarises the whole of a large job', () => {

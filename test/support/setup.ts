@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import fc from 'fast-check'
 import { afterAll, beforeEach, vi } from 'vitest'
 import { removeFolders } from './folder.ts'
-import { FULL, SOAK } from './full.ts'
+import { FULL, TEST_SEED } from './full.ts'
 import './wait-timeout.ts'
 
 // Tests parse child process output, so it must not inherit the CI's forced colours.
@@ -25,8 +25,7 @@ process.env.NIGHTSHIFT_TRUSTED_FOLDERS = tmpdir()
 // a package that pip cannot find must not send a test to Pyodide's CDN
 process.env.NIGHTSHIFT_PYODIDE_URL = 'file:///nonexistent/'
 
-// only a soak run explores new cases
-if (!SOAK) fc.configureGlobal({ seed: 1 })
+fc.configureGlobal({ seed: TEST_SEED })
 
 // Commands and nodes set the umask of their process.
 process.umask(0o022)

@@ -32,7 +32,7 @@ describe("a browser's cryptography", () => {
       expect(browserCrypto.sha256Hex(data)).toBe(nodeCrypto.sha256Hex(data))
       expect([...browserCrypto.sha256Bytes(data)]).toEqual([...nodeCrypto.sha256Bytes(data)])
     })
-    fc.assert(property, { seed: 1 })
+    fc.assert(property)
   })
 
   it('signs as OpenSSL does, and rejects other signatures without throwing', () => {
@@ -43,7 +43,7 @@ describe("a browser's cryptography", () => {
       const verify = browserCrypto.ed25519Verifier(ed25519.getPublicKey(seed))
       expect([verify(message, signature), verify(message, noise)]).toEqual([true, false])
     })
-    fc.assert(property, { seed: 1, numRuns: 20 })
+    fc.assert(property, { numRuns: 20 })
   })
 })
 

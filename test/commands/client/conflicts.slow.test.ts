@@ -67,13 +67,13 @@ async function rendezvous(onConnection: (count: number) => void = () => undefine
 }
 
 it('gives the files of some serial order', async () => {
-  await expectSerialOutcomes(client, folder, { seed: 74, numRuns: 12 })
+  await expectSerialOutcomes(client, folder, { numRuns: 12 })
 })
 
 it('does so where commands cannot be observed', async () => {
   vi.stubEnv('NIGHTSHIFT_OBSERVE', 'off')
   onTestFinished(() => void vi.stubEnv('NIGHTSHIFT_OBSERVE', undefined))
-  await expectSerialOutcomes(client, folder, { seed: 75, numRuns: 6 })
+  await expectSerialOutcomes(client, folder, { numRuns: 6 })
 })
 
 describe('a file that several commands change', () => {

@@ -70,7 +70,7 @@ function commonOrder(ids: readonly string[], dumps: readonly string[]): string[]
 export async function expectSerialOutcomes(
   client: Nightshift,
   newDirectory: () => Promise<string>,
-  parameters: { readonly seed: number; readonly numRuns: number }
+  parameters: { readonly numRuns: number }
 ): Promise<void> {
   const property = fc.asyncProperty(scenarios, async ({ isScript, existing, overwrite, jobs, commands }) => {
     const ids = commands.map((_, i) => `c${i}`)

@@ -6,7 +6,7 @@ import { compareFiles } from '../../../src/data/compare/compare-files.ts'
 import type { CompareRules } from '../../../src/model/comparison.ts'
 import { withProposedRules } from '../../../src/model/proposed-rules.ts'
 import { folder } from '../../support/folder.ts'
-import { SEED } from '../engines/round-trip/oracles.ts'
+import { TEST_SEED } from '../../support/full.ts'
 
 async function expectOnlyNoiseAccepted(kind: string, seed: number): Promise<void> {
   const dir = await folder()
@@ -36,9 +36,9 @@ async function expectOnlyNoiseAccepted(kind: string, seed: number): Promise<void
 }
 
 describe('the built-in comparator accepts noise and rejects every single change', () => {
-  it.each([SEED, SEED + 1, SEED + 2])('in text, arrays and archives, with seed %i', async seed => {
+  it.each([TEST_SEED, TEST_SEED + 1, TEST_SEED + 2])('in text, arrays and archives, with seed %i', async seed => {
     await expectOnlyNoiseAccepted('numbers', seed)
   })
-  it('in Parquet', async () => await expectOnlyNoiseAccepted('parquet', SEED))
-  it('in images, audio and video', async () => await expectOnlyNoiseAccepted('media', SEED))
+  it('in Parquet', async () => await expectOnlyNoiseAccepted('parquet', TEST_SEED))
+  it('in images, audio and video', async () => await expectOnlyNoiseAccepted('media', TEST_SEED))
 })

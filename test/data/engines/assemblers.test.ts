@@ -8,7 +8,7 @@ import { type ArchiveEntry, zipArchive } from '../../../src/data/engines/archive
 import { folder } from '../../support/folder.ts'
 import { assemble, type Files, partition, sourceOf } from './support.ts'
 
-const PROPERTY = { numRuns: 100, seed: 1 }
+const PROPERTY = { numRuns: 100 }
 
 /** Unzips with Python's zipfile, an independent implementation. */
 function unzip(archive: Uint8Array): Record<string, string> {

@@ -42,7 +42,7 @@ describe('CSV record boundaries', () => {
         const text = fields.map(row => `${row.join(mark)}\n`).join('')
         expect(await foundEnds(text, mark, size)).toEqual(parsedEnds(text, mark))
       }),
-      { numRuns: 500, seed: 1 }
+      { numRuns: 500 }
     )
   })
 
@@ -53,7 +53,7 @@ describe('CSV record boundaries', () => {
       fc.asyncProperty(anything, delimiter, piece, async (text, mark, size) => {
         expect(await outcome(text, mark, size)).toEqual(await outcome(text, mark, 1000))
       }),
-      { numRuns: 1000, seed: 1 }
+      { numRuns: 1000 }
     )
   })
 })

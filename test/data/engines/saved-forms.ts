@@ -30,4 +30,4 @@ export function save(lines: readonly string[], { ending, encoding, isCompressed,
 }
 
 /** Options of a seeded property; a soak run has twenty times as many cases. */
-export const seeded = (runs: number) => ({ seed: 20_260_131, numRuns: SOAK ? 20 * runs : runs, endOnFailure: true })
+export const seeded = (runs: number) => ({ numRuns: SOAK ? 20 * runs : runs, endOnFailure: true })

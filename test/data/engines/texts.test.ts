@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { assemble, type Files, lightPartitioner, partition, sourceOf, texts, warnings } from './support.ts'
 
-const PROPERTY = { numRuns: 50, seed: 1 }
+const PROPERTY = { numRuns: 50 }
 
 async function joined(assembler: string, chunks: readonly Buffer[]): Promise<string> {
   const output = await assemble(

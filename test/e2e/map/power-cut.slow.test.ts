@@ -5,9 +5,9 @@ import { setTimeout as delay } from 'node:timers/promises'
 import fc from 'fast-check'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { UserMachines } from '../../support/user-machines.ts'
+import { TEST_SEED } from '../../support/full.ts'
 
 const NAMES = Array.from({ length: 16 }, (_, i) => String(10 + i))
-const SEED = Number(process.env['NIGHTSHIFT_SEED'] ?? 1)
 
 interface Scenario {
   readonly name: string
@@ -33,7 +33,7 @@ const SCENARIOS: readonly Scenario[] = [
 /** Each scenario is cut twice while it runs, and once when it has reported its end. */
 const CUTS = SCENARIOS.flatMap((scenario, i) => {
   const points = fc.record({ after: fc.integer({ min: 1, max: 12 }), laterMs: fc.nat(100) })
-  const seeded = fc.sample(points, { seed: SEED + i, numRuns: 2, unbiased: true })
+  const seeded = fc.sample(points, { seed: TEST_SEED + i, numRuns: 2, unbiased: true })
   return [...seeded, { after: NAMES.length, laterMs: 0 }].map(point => ({ ...scenario, ...point }))
 })
 

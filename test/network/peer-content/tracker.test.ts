@@ -105,7 +105,7 @@ it('delivers to every worker, whichever links are broken', () => {
     const { doneAt } = simulate(8, (from, to) => (broken[8 * from + to] === true ? 'fails' : SIZE / 2), 3)
     expect(Math.max(...doneAt)).toBeLessThan(30)
   })
-  fc.assert(property, { seed: 1 })
+  fc.assert(property)
 })
 
 it('replaces a seed that leaves, and forgets a failure in time', () => {

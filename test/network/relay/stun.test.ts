@@ -26,7 +26,7 @@ it('never answers with more bytes than it received, nor answers a response', () 
     expect(response?.length ?? 0).toBeLessThanOrEqual(packet.length)
     expect(response && stunResponse(response, FROM)).toBeUndefined()
   })
-  fc.assert(property, { seed: 1 })
+  fc.assert(property)
 })
 
 it('answers only hosts that are connected to the relay', async () => {

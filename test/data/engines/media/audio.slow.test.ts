@@ -2,8 +2,8 @@ import { createHash } from 'node:crypto'
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { folder } from '../../../support/folder.ts'
-import { FULL } from '../../../support/full.ts'
-import { convertTo, copyAs, ffmpeg, SEED, useEngines } from './support.ts'
+import { FULL, TEST_SEED } from '../../../support/full.ts'
+import { convertTo, copyAs, ffmpeg, useEngines } from './support.ts'
 
 const engines = useEngines()
 
@@ -29,7 +29,7 @@ const shape = fc.record({
   channels: fc.constantFrom(1, 2),
   every: fc.constantFrom(0.7, 1, 1.5)
 })
-const shapes = fc.sample(shape, { seed: SEED, numRuns: FORMATS.length })
+const shapes = fc.sample(shape, { seed: TEST_SEED, numRuns: FORMATS.length })
 
 it.each(FORMATS.map((format, i) => [format, shapes[i]!] as const))(
   '%s keeps every sample: %j',

@@ -5,7 +5,8 @@ import fc from 'fast-check'
 import sharp from 'sharp'
 import { expect, it } from 'vitest'
 import { folder } from '../../../support/folder.ts'
-import { copyAs, SEED, useEngines } from './support.ts'
+import { copyAs, useEngines } from './support.ts'
+import { TEST_SEED } from '../../../support/full.ts'
 
 const engines = useEngines()
 const python = (...args: string[]): string =>
@@ -43,8 +44,10 @@ const FORMATS = [
 ]
 
 it('keeps samples, pages, resolution and tags of every pixel format', async () => {
-  const layouts = fc.sample(layout, { seed: SEED, numRuns: FORMATS.length })
-  const [grid] = fc.sample(fc.record({ size: fc.integer({ min: 24, max: 40 }), overlap: fc.nat(16) }), { seed: SEED })
+  const layouts = fc.sample(layout, { seed: TEST_SEED, numRuns: FORMATS.length })
+  const [grid] = fc.sample(fc.record({ size: fc.integer({ min: 24, max: 40 }), overlap: fc.nat(16) }), {
+    seed: TEST_SEED
+  })
   const specs = Object.fromEntries(
     FORMATS.map((it, i) => [`${it.type}-${it.model}${it.channels}.${it.extension}`, { ...it, ...layouts[i] }])
   )

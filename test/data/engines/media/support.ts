@@ -5,8 +5,6 @@ import { afterAll, beforeAll } from 'vitest'
 import { folder } from '../../../support/folder.ts'
 import { type Cut, Sandbox } from '../sandboxed.ts'
 
-export const SEED = Number(process.env['NIGHTSHIFT_TEST_SEED'] ?? 1)
-
 type Params = Record<string, unknown>
 /** Turns a chunk into its result files. */
 export type App = (

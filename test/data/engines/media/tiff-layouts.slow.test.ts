@@ -4,7 +4,8 @@ import { join } from 'node:path'
 import { beforeAll, expect, it } from 'vitest'
 import { asNightshiftError } from '../../../../src/model/errors.ts'
 import { folder } from '../../../support/folder.ts'
-import { copyAs, SEED, useEngines } from './support.ts'
+import { copyAs, useEngines } from './support.ts'
+import { TEST_SEED } from '../../../support/full.ts'
 
 const COUNT = 144
 const engines = useEngines()
@@ -19,7 +20,7 @@ const read = (cwd: string, names: string[]) => JSON.parse(python(cwd, 'read', ..
 let dir: string
 beforeAll(async () => {
   dir = await folder()
-  python(dir, 'write', '.', String(SEED), String(COUNT))
+  python(dir, 'write', '.', String(TEST_SEED), String(COUNT))
 })
 const filesLike = (pattern: RegExp): string[] => readdirSync(dir).filter(name => pattern.test(name))
 

@@ -6,8 +6,8 @@ import { probeVideo } from '../../../../src/data/engines/programs/media/ffmpeg.t
 import { indexedPackets } from '../../../../src/data/engines/programs/media/mp4-index.ts'
 import { type PacketTiming, scan } from '../../../../src/data/engines/programs/media/packets.ts'
 import { folder } from '../../../support/folder.ts'
-import { FULL } from '../../../support/full.ts'
-import { convertTo, copyAs, ffmpeg, SEED, useEngines } from './support.ts'
+import { FULL, TEST_SEED } from '../../../support/full.ts'
+import { convertTo, copyAs, ffmpeg, useEngines } from './support.ts'
 
 const engines = useEngines()
 
@@ -72,7 +72,7 @@ const shape = fc.record({
   gop: fc.integer({ min: 10, max: 30 }),
   every: fc.constantFrom(1, 1.3, 1.5)
 })
-const shapes = fc.sample(shape, { seed: SEED })
+const shapes = fc.sample(shape, { seed: TEST_SEED })
 const cases = Object.keys(FILMS).map((name, i) => [name, shapes[i]!] as const)
 
 it.each(FULL ? cases : cases.slice(0, 5))('%s keeps frames, times and tracks: %j', async (name, given) => {

@@ -7,8 +7,6 @@ import { folder } from '../../../support/folder.ts'
 
 // Readers and writers that share no code with the engines. scripts/prerequisites installs the Python ones.
 
-export const SEED = Number(process.env['NIGHTSHIFT_TEST_SEED'] ?? 1)
-
 const here = (path: string): string => fileURLToPath(new URL(path, import.meta.url))
 
 export const fixture = (name: string): Buffer => readFileSync(here(`../fixtures/tables/${name}`))

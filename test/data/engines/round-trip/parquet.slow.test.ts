@@ -3,7 +3,8 @@ import { join } from 'node:path'
 import { beforeAll, describe, expect, it } from 'vitest'
 import { folder } from '../../../support/folder.ts'
 import { runTables } from '../table-program.ts'
-import { type ArrowTable, fixture, python, readByArrow, SEED, unchanged } from './oracles.ts'
+import { type ArrowTable, fixture, python, readByArrow, unchanged } from './oracles.ts'
+import { TEST_SEED } from '../../../support/full.ts'
 
 let samples: Record<string, Buffer>
 let wide: ArrowTable
@@ -11,7 +12,7 @@ const sample = (name: string): Buffer => samples[`${name}.parquet`]!
 
 beforeAll(async () => {
   const dir = await folder()
-  python('parquet.py', 'write', dir, SEED, 10_000)
+  python('parquet.py', 'write', dir, TEST_SEED, 10_000)
   samples = Object.fromEntries(readdirSync(dir).map(name => [name, readFileSync(join(dir, name))]))
   wide = (await readByArrow([sample('wide')]))[0]!
 })

@@ -1,10 +1,10 @@
 import fc from 'fast-check'
 import Papa from 'papaparse'
 import { describe, expect, it } from 'vitest'
-import { FULL } from '../../../support/full.ts'
+import { FULL, TEST_SEED } from '../../../support/full.ts'
 import { assemble, partition, sourceOf } from '../support.ts'
 import { runTables } from '../table-program.ts'
-import { readByPapa, SEED, unchanged } from './oracles.ts'
+import { readByPapa, unchanged } from './oracles.ts'
 
 const ROWS = 10_000
 const NAMES = ['id', 'group', 'day', 'note']
@@ -55,7 +55,7 @@ const CUTS = [
 ] as const
 
 const cases = (['csv', 'jsonl'] as const).flatMap(format =>
-  Array.from({ length: FULL ? 10 : 1 }, (_, i) => [format, SEED + i] as const)
+  Array.from({ length: FULL ? 10 : 1 }, (_, i) => [format, TEST_SEED + i] as const)
 )
 
 describe.each(cases)('%s with the seed %i', (format, seed) => {
