@@ -1,6 +1,7 @@
 import { balance, escrowAccount } from '../ledger/accounts.ts'
 import { NightshiftError } from '../model/errors.ts'
 import type { JobError } from '../model/job.ts'
+import { pick } from '../util/pick.ts'
 import { reason, type Reason, shortened } from '../model/reasons.ts'
 import type { BlobRef } from '../model/services.ts'
 import { jobEnded, jobFinal, type JobState, moveJob } from '../model/states.ts'
@@ -45,8 +46,13 @@ export function completeJob(turn: Turn, job: Job): void {
 
 export function failJob(turn: Turn, job: Job, error: JobError): void {
   if (jobEnded(job.record.state)) return
-  const { code, message } = error
-  job.record.error = { code, message: shortened(message), remedy: shortened(withRetry(job.record, error.remedy)) }
+  const { code, message, remedy } = error
+  job.record.error = {
+    code,
+    message: shortened(message),
+    remedy: shortened(withRetry(job.record, remedy)),
+    ...pick(error, ['reasonCode', 'limitOption'])
+  }
   endJob(turn, job, 'FAILED')
 }
 

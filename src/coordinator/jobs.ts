@@ -167,6 +167,7 @@ export function advanceJob(turn: Turn, job: Job): void {
   if (!isFinishing && record.failed > 0 && (!record.spec.config.allowPartial || record.verified === 0)) {
     const failed = job.firstFailed
     failJob(turn, job, {
+      ...failed?.error,
       code: 'NS_E_CHUNK_FAILED',
       message:
         `${record.failed} of ${record.chunkCount} chunks failed; ` +

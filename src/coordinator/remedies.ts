@@ -2,7 +2,8 @@
 // The CLI adds --data, and replaces DIR and INPUT by the paths that the job was submitted with.
 import { addressOf } from '../model/address.ts'
 import { formatByc } from '../model/bytechip.ts'
-import type { ReasonCode } from '../model/reasons.ts'
+import type { JobError } from '../model/job.ts'
+import type { Advice, ReasonCode } from '../model/reasons.ts'
 import { quoted } from '../util/shell-line.ts'
 import { type Attempt, attemptsIn } from './attempt.ts'
 import { termsOf } from './billing/terms.ts'
@@ -40,18 +41,32 @@ function paidTimeRemedy({ id, spec: { config }, budget }: JobRecord, attempt: At
   return `run only what is missing, and pay for longer runs: nightshift job retry ${id} ${options.join(' ')}`
 }
 
-export function failedChunkRemedy(record: JobRecord, { index: chunk, attempts }: Chunk, code: ReasonCode): string {
+/** The option that helps chunks which fail with this code, if they have exceeded a limit that can be raised. */
+function higherLimit({ spec }: JobRecord, code: ReasonCode): { of: string; option: string } | undefined {
+  const { taskTimeout } = spec.config
+  if (code === 'TIMEOUT' && taskTimeout < MAX_TASK_TIMEOUT_S)
+    return { of: 'time', option: `--task-timeout ${longer(taskTimeout, MAX_TASK_TIMEOUT_S)}` }
+  if (code === 'MEMORY_EXCEEDED') return { of: 'memory', option: `--memory ${2 * appLimits(spec).memoryMiB}M` }
+  return undefined
+}
+
+export function failedChunkRemedy(
+  record: JobRecord,
+  { index: chunk, attempts }: Chunk,
+  code: ReasonCode
+): Pick<JobError, 'remedy' | 'limitOption'> {
   const { id, spec } = record
   const last = attemptsIn({ attempts }, 'FAILED').at(-1)
   const forPay = code === 'TIMEOUT' && last !== undefined ? paidTimeRemedy(record, last) : undefined
-  if (forPay !== undefined) return forPay
-  if (code === 'TIMEOUT' && spec.config.taskTimeout < MAX_TASK_TIMEOUT_S)
-    return `run only what is missing, with more time: ${taskTimeoutRemedy(record)}`
-  const memory = `${2 * appLimits(spec).memoryMiB}M`
-  if (code === 'MEMORY_EXCEEDED')
-    return `run only what is missing, with more memory: nightshift job retry ${id} --memory ${memory}`
+  if (forPay !== undefined) return { remedy: forPay }
+  const limit = higherLimit(record, code)
+  if (limit !== undefined)
+    return {
+      remedy: `run only what is missing, with more ${limit.of}: nightshift job retry ${id} ${limit.option}`,
+      limitOption: limit.option
+    }
   const hasFiles = spec.source.length > 0 && (spec.dataSource ?? spec.inputFrom) === undefined
-  return [
+  const steps = [
     'see what the app printed, try the fixed app on this chunk, then run only what is missing:',
     `nightshift job logs ${id} --chunk ${chunk}`,
     `nightshift app test DIR --chunk ${id}/${chunk}`,
@@ -60,16 +75,18 @@ export function failedChunkRemedy(record: JobRecord, { index: chunk, attempts }:
     `nightshift job run --reuse ${id}${hasFiles ? ' --input INPUT' : ''}`,
     'or do without the chunks that fail:',
     `nightshift job retry ${id} --allow-partial`
-  ].join('\n    ')
+  ]
+  return { remedy: steps.join('\n    ') }
 }
 
 /** For a job that still runs, and whose chunks fail with this code. */
-export function runningJobRemedy({ id, spec }: JobRecord, chunk: number, code: ReasonCode): string {
-  const update = `nightshift job update ${id}`
-  if (code === 'TIMEOUT' && spec.config.taskTimeout < MAX_TASK_TIMEOUT_S)
-    return `give them more time: ${update} --task-timeout ${longer(spec.config.taskTimeout, MAX_TASK_TIMEOUT_S)}`
-  if (code === 'MEMORY_EXCEEDED') return `give them more memory: ${update} --memory ${2 * appLimits(spec).memoryMiB}M`
-  return `see why with "nightshift job logs ${id} --chunk ${chunk}", and stop the job with "nightshift job abort ${id}"`
+export function runningJobRemedy(record: JobRecord, chunk: number, code: ReasonCode): Advice {
+  const { id } = record
+  const limit = higherLimit(record, code)
+  const logs = `nightshift job logs ${id} --chunk ${chunk}`
+  if (limit === undefined) return { text: `see why with "${logs}", and stop the job with "nightshift job abort ${id}"` }
+  const command = `nightshift job update ${id} ${limit.option}`
+  return { text: `give them more ${limit.of}: ${command}`, command }
 }
 
 /** Adds the way to continue a failed job to a remedy that has none. */
@@ -93,9 +110,10 @@ export function reuseCommand({ id, spec: { dataDestination } }: JobRecord, out?:
 }
 
 /** For a setting that `job update` cannot change. A plan has no job to abort. */
-export function resubmission({ id, state }: JobRecord, options: string): string {
-  if (state === 'SUBMITTED') return `submit with ${options}`
-  return `go on with "nightshift job abort ${id} && nightshift job run --reuse ${id} ${options}"`
+export function resubmission({ id, state }: JobRecord, options: string): Advice {
+  if (state === 'SUBMITTED') return { text: `submit with ${options}` }
+  const command = `nightshift job abort ${id} && nightshift job run --reuse ${id} ${options}`
+  return { text: `go on with "${command}"`, command }
 }
 
 /** An amount of ByteChips to suggest: rounded up to one significant digit. */

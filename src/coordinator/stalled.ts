@@ -129,13 +129,13 @@ const CAUSED_BY_DIFFERENCES: readonly ReasonCode[] = ['TOO_FEW_WORKERS', 'NUMERI
 
 function withDifference({ record }: Job, why: Reason | undefined): Reason | undefined {
   const advice = why !== undefined && CAUSED_BY_DIFFERENCES.includes(why.code) ? differenceAdvice(record) : undefined
-  return why === undefined || advice === undefined ? why : { code: why.code, text: `${why.text}; ${advice}` }
+  return why === undefined || advice === undefined ? why : { ...advice, ...why, text: `${why.text}; ${advice.text}` }
 }
 
 function withPoolNotice(state: CoordinatorState, job: Job, why: Reason | undefined): Reason | undefined {
   const notice = state.poolNotices?.get(job.record.id)
   if (why === undefined || notice === undefined) return why
-  return { code: why.code, text: why.code === 'NO_WORKERS' ? notice : `${notice}; ${why.text}` }
+  return { ...why, text: why.code === 'NO_WORKERS' ? notice : `${notice}; ${why.text}` }
 }
 
 function whyNoWorkerRuns(turn: Turn, job: Job): Reason | undefined {
@@ -189,10 +189,12 @@ function tooFewToAgree(
   const maxIndependent = Math.max(...classes.map(members => independentAmong(members)))
   if (maxIndependent >= needed || fitting.some(worker => decidesAlone(state, job, worker.peer, now))) return undefined
   if (classes.length > 1) return classesDiffer(job, fitting)
+  const { text, command } = resubmission(job.record, `--replicas ${Math.max(1, maxIndependent)}`)
   return reason(
     'TOO_FEW_WORKERS',
     `${needed} independent workers must agree on each chunk, ${maxIndependent} can run this job: ` +
-      `start more, or ${resubmission(job.record, `--replicas ${Math.max(1, maxIndependent)}`)}${sameHostHint(fitting)}`
+      `start more, or ${text}${sameHostHint(fitting)}`,
+    command
   )
 }
 
@@ -285,23 +287,25 @@ function classesDiffer(job: Job, fitting: readonly WorkerView[]): Reason {
   const classes = [...byNumericClass(job, fitting, ownClass)]
   const listed = classes.slice(0, 5).map(([numericClass, members]) => `${members.length} of "${numericClass}"`)
   const maxIndependent = Math.max(...classes.map(([, members]) => independentAmong(members)))
+  const { text, command } = resubmission(job.record, `--replicas ${maxIndependent}`)
   return reason(
     'NUMERIC_CLASS_DIFFERS',
     'results of the app compare only within one numeric class, and no class has enough workers to verify ' +
       `each other: ${listed.join(', ')}; start more of one kind, trust a worker with "coordinator --trust <peer>", ` +
-      `or ${resubmission(job.record, `--replicas ${maxIndependent}`)}, which accepts any that agree`
+      `or ${text}, which accepts any that agree`,
+    command
   )
 }
 
 function notCredible(job: Job, fitting: readonly WorkerView[], credible: number): Reason {
   const percent = (share: number): string => `${Math.floor(share * 1000) / 10} %`
+  const { text, command } = resubmission(job.record, `--replicas ${Math.min(MAX_REPLICAS, independentAmong(fitting))}`)
   return reason(
     'TOO_FEW_WORKERS',
     `${fitting.length} unproven workers that agree give a confidence of ${percent(credible)}, ` +
       `${percent(1 - job.policy.epsilon)} is required: start more, ` +
-      `trust one with "coordinator --trust <peer>", or ` +
-      resubmission(job.record, `--replicas ${Math.min(MAX_REPLICAS, independentAmong(fitting))}`) +
-      sameHostHint(fitting)
+      `trust one with "coordinator --trust <peer>", or ${text}${sameHostHint(fitting)}`,
+    command
   )
 }
 
@@ -375,13 +379,13 @@ function noBidFits(state: CoordinatorState, job: Job): Reason | undefined {
   if (job.live.round !== undefined && job.record.state !== 'STALLED') return undefined
   const why = [...job.live.explanations.values()].flat()
   const code = why[0]?.code ?? 'NO_MATCHING_WORKER'
-  return why.length === 0
-    ? undefined
-    : reason(
-        RESERVED_CODES.includes(code) || !REASON_CODES.includes(code) ? 'NO_MATCHING_WORKER' : code,
-        `no bid fits: ${[...new Set(persistentFirst(why).map(entry => entry.text))].slice(0, 5).join('; ')}` +
-          priceRemedy(state, job)
-      )
+  if (why.length === 0) return undefined
+  const { text, command } = priceRemedy(state, job)
+  return reason(
+    RESERVED_CODES.includes(code) || !REASON_CODES.includes(code) ? 'NO_MATCHING_WORKER' : code,
+    `no bid fits: ${[...new Set(persistentFirst(why).map(entry => entry.text))].slice(0, 5).join('; ')}${text}`,
+    command
+  )
 }
 
 /**

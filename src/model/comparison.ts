@@ -85,6 +85,8 @@ const DifferenceSchema = Type.Object(
   {
     severity: Choice(SEVERITIES),
     ...located,
+    /** the line of a number in a text file, counted from 1; not set for an archive's member */
+    numberLine: Type.Optional(Type.Integer({ minimum: 1 })),
     /** the tolerance or PSNR at which the two would be equal; neither if no setting accepts them */
     tolerance: Type.Optional(Type.Number()),
     psnr: Type.Optional(Type.Number()),

@@ -48,11 +48,5 @@ export function whyNotDirect({ dataSource, inputFrom, dataDestination, ...spec }
   return isPassthrough(spec.assembler) ? undefined : '--assembler passthrough'
 }
 
-/** How the warning begins that `--direct` was chosen unasked, or not used. Clients show it at once. */
-export const DIRECT_WARNING = '--direct was'
-
-/** How the warnings about other objects in a job's destination begin. Clients show them at once. */
-export const DESTINATION_WARNING = 'the destination'
-
 export const STAGING_COST =
   'each result is written twice; a retention or a minimum storage duration bills the deleted copy too'

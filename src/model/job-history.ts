@@ -23,7 +23,8 @@ export function withEntry(history: readonly HistoryEntry[] | undefined, entry: H
 }
 
 export function pausedReason(id: string): Reason {
-  return reason('JOB_PAUSED', `the job is paused; "nightshift job resume ${id}" continues it`)
+  const command = `nightshift job resume ${id}`
+  return reason('JOB_PAUSED', `the job is paused; "${command}" continues it`, command)
 }
 
 export function settingText(value: string | number | boolean | object): string {

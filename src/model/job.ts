@@ -3,7 +3,7 @@ import { type Block, type DataLocation, DataLocationSchema, JobParams } from './
 import { closed, type FileRef, FileRefSchema } from './files.ts'
 import { LIMITS } from './limits.ts'
 import type { Image } from './machine.ts'
-import type { Reason } from './reasons.ts'
+import type { Advice, Reason } from './reasons.ts'
 import type { BlobRef } from './services.ts'
 import type { JobState } from './states.ts'
 import type { LostTime } from './lost-time.ts'
@@ -132,6 +132,15 @@ export interface JobError {
   readonly code: string
   readonly message: string
   readonly remedy?: string
+  /** why the chunk that it names has failed, such as EXIT_NONZERO; absent before 0.7 */
+  readonly reasonCode?: string
+  /** the option in `remedy` that raises the limit which that chunk has exceeded, such as "--memory 512M" */
+  readonly limitOption?: string
+}
+
+export interface JobWarning extends Advice {
+  /** the owner can still act on it, so clients show it at once */
+  readonly isUrgent?: true
 }
 
 /** Counts of the checks of a job's results. */
@@ -241,6 +250,8 @@ export interface JobView {
   readonly replicas?: number
   readonly verification: VerificationView
   readonly warnings: readonly string[]
+  /** those of `warnings` that are urgent or suggest a command; absent if there are none, and before 0.7 */
+  readonly warningDetails?: readonly JobWarning[]
   /** running time that had to be repeated, largest first; absent if there was none */
   readonly lost?: readonly LostTime[]
   readonly chunks: { readonly total: number; readonly done: number; readonly failed: number; readonly active: number }
@@ -273,9 +284,6 @@ export interface JobSummary extends Pick<JobView, 'user' | 'state' | 'createdAt'
   readonly endedAt?: number | undefined
   readonly after?: readonly string[] | undefined
 }
-
-/** How the warning begins that a job's first chunks have failed. Clients show it at once. */
-export const EARLY_FAILURE_WARNING = 'the first chunks have failed alike'
 
 /**
  * What an aborted job waits for before it ends.

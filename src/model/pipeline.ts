@@ -25,7 +25,8 @@ export function predecessorPending(id: string): Reason {
 
 /** @param what says what happened to it, such as "has failed" */
 export function predecessorFailed(id: string, what: string): Reason {
-  return reason('PREDECESSOR_FAILED', `job ${id} ${what}; "nightshift job retry ${id}" continues the chain`)
+  const command = `nightshift job retry ${id}`
+  return reason('PREDECESSOR_FAILED', `job ${id} ${what}; "${command}" continues the chain`, command)
 }
 
 /** The reason to show for several predecessors. A failure comes first, because the user must act on it. */

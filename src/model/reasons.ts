@@ -124,10 +124,15 @@ export interface Reason {
   readonly code: ReasonCode
   /** human-readable, with the compared values */
   readonly text: string
+  /** the command line in `text` that lets a stalled job go on; never set by a peer, or by a release before 0.7 */
+  readonly command?: string
 }
 
-export function reason(code: ReasonCode, text: string): Reason {
-  return { code, text: shortened(text) }
+/** A message, and the command line in it that acts on it. */
+export type Advice = Omit<Reason, 'code'>
+
+export function reason(code: ReasonCode, text: string, command?: string): Reason {
+  return { code, text: shortened(text), ...(command !== undefined && { command }) }
 }
 
 const GAP = ' … '

@@ -10,6 +10,7 @@ import { type BundleOffer, isValidOffer } from '../model/bundle.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { publicNameOf, visibleLine } from '../model/invitation.ts'
 import type { JobView } from '../model/job.ts'
+import { programInJobName } from '../model/job-name.ts'
 import {
   type LabView,
   MAX_PICTURE_BYTES,
@@ -223,9 +224,9 @@ export class LabPage {
   }
 }
 
-/** Clients of all releases call an unnamed job "APP on INPUT", and an input's name may be confidential. */
+/** A name that the user has chosen is kept whole. */
 function withoutInput({ name, app }: Pick<JobView, 'name' | 'app'>, job: JobView | undefined): string {
-  const [start = ''] = name.split(' on ')
+  const start = programInJobName(name)
   // the app may have been given by its name, version or hash
   const isApp = [app, job?.app].some(reference => reference?.split('@')[0] === start.split('@')[0])
   return isApp || job?.isCommandJob === true ? start : name

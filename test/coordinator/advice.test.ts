@@ -17,7 +17,7 @@ function adviceFor(differences: Difference[], isRepeat: boolean, more: Partial<J
   const parts = differences.flatMap(difference => partsOf(difference, FILES))
   const differenceKinds = withSightings([], parts, { suspects: [], isRepeat })
   const disputes = differences.map(largest => ({ chunk: 0, machines: ['a', 'b'], largest }))
-  return differenceAdvice({ ...record, state: 'COMPLETED', differenceKinds, differences: disputes, ...more })
+  return differenceAdvice({ ...record, state: 'COMPLETED', differenceKinds, differences: disputes, ...more })?.text
 }
 
 const optionsIn = (advice = ''): string | undefined => /add: (.*)/.exec(advice)?.[1]

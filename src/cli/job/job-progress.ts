@@ -1,9 +1,13 @@
 import type { JobView } from '../../model/job.ts'
+import type { Reason } from '../../model/reasons.ts'
 import { amountText, LiveText, ProgressThrottle, progressBar } from '../progress.ts'
 import { colours, completeHints, escapeControls, say } from '../output.ts'
 import { formatDuration, roundedAmount } from '../../util/format.ts'
 import { jobStatusText } from '../../model/labels.ts'
 import { progressText } from '../../model/open-job.ts'
+
+/** What fits beside the bar and the counts in a terminal of 120 columns. */
+const MAX_INLINE_REASON_CHARS = 60
 
 /** Shows a job's progress on stderr: as one live block on a terminal, else as few lines. */
 export class JobProgress {
@@ -16,8 +20,7 @@ export class JobProgress {
     const isNewReason = job.reason?.code !== this.#shown?.reason?.code
     this.#shown = job
     if (this.#live !== undefined) {
-      // the live block breaks long lines, so a command could not be copied from it
-      if (isNewReason && job.reason?.text.includes('nightshift ') === true) return this.say(job.reason.text)
+      if (isNewReason && job.reason !== undefined && needsOwnLine(job.reason)) return this.say(job.reason.text)
       this.#live.show(progressBlock(job))
       return
     }
@@ -42,6 +45,14 @@ export class JobProgress {
   done(): void {
     this.#live?.done()
   }
+}
+
+/**
+ * The live block breaks long lines, so a command could not be copied from it. Reasons that quote a worker, or come from
+ * a coordinator before 0.7, do not mark their commands.
+ */
+function needsOwnLine({ text, command }: Reason): boolean {
+  return command !== undefined || text.length > MAX_INLINE_REASON_CHARS
 }
 
 function progressBlock(job: JobView): string {

@@ -108,7 +108,7 @@ export class CommandHistory {
   }
 
   /** Ends a job that has waited, and then had nothing to run or could not start. */
-  endWait(id: string, error: Required<JobError> | undefined): void {
+  endWait(id: string, error: Required<Pick<JobError, 'code' | 'message' | 'remedy'>> | undefined): void {
     if (this.isWaiting(id))
       this.#find(id).end({ state: error === undefined ? 'COMPLETED' : 'FAILED', machines: [], error })
   }

@@ -14,7 +14,7 @@ import { CLIENT_KEY_PREFIX } from '../../ledger/ledger.ts'
 import { chunkPrice } from '../../market/pricing.ts'
 import { formatByc, isEnough, UNITS_PER_BYC } from '../../model/bytechip.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import { type Reason, reason } from '../../model/reasons.ts'
+import { type Advice, type Reason, reason } from '../../model/reasons.ts'
 import { workMs } from '../scheduling/estimates.ts'
 import type { CoordinatorEvent } from '../events.ts'
 import type { Job, JobRecord } from '../job-state.ts'
@@ -152,19 +152,21 @@ export function checkFunds(turn: Turn, job: Job): void {
   checkLimit(turn, record.user, record.spec.config.budget === undefined ? min : record.budget)
   if (isToppedUp(state, record.user)) return
   if (!isEnough(onHand, min))
-    throw new NightshiftError('NS_E_FUNDS', lowAccountText(state, record), { remedy: topUpRemedy(state, record) })
+    throw new NightshiftError('NS_E_FUNDS', lowAccountText(state, record), { remedy: topUpRemedy(state, record).text })
   if (record.spec.config.budget === undefined || isEnough(onHand, record.budget)) return
   throw new NightshiftError(
     'NS_E_FUNDS',
     `the job may cost ${formatByc(record.budget)} BYC, ` +
       `and the account has ${formatByc(onHand)} BYC${escrowNote(state, record)}`,
-    { remedy: `lower --budget, or ${topUpRemedy(state, record)}` }
+    { remedy: `lower --budget, or ${topUpRemedy(state, record).text}` }
   )
 }
 
-function topUpRemedy({ config }: CoordinatorState, { user }: JobRecord, amount = 'AMOUNT'): string {
-  if (user === config.user) return `add funds with "nightshift wallet topup ${amount}"`
-  return `earn more by lending, or ask the operator for "nightshift wallet topup ${amount} --user ${user}"`
+function topUpRemedy({ config }: CoordinatorState, { user }: JobRecord, amount = 'AMOUNT'): Advice {
+  const isOperator = user === config.user
+  const command = `nightshift wallet topup ${amount}${isOperator ? '' : ` --user ${user}`}`
+  const how = isOperator ? 'add funds with' : 'earn more by lending, or ask the operator for'
+  return { text: `${how} "${command}"`, command }
 }
 
 function lowAccountText(state: CoordinatorState, record: JobRecord): string {
@@ -196,18 +198,18 @@ export function noFundsReason(turn: Turn, job: Job, price: bigint): Reason {
     `the next chunk costs ${formatByc(price)} BYC` +
     (isRationed ? ", but the job's remaining funds are kept for running chunks and other hosts" : '')
   const left = available(escrowOf(state, job)) + inBudget
-  if (left < price || (inBudget <= inAccount && inBudget <= (inLimit ?? inBudget)))
-    return reason(
-      'BUDGET_EXHAUSTED',
-      `${next}; ${formatByc(left)} BYC are left of the job's budget; ` +
-        `to raise it: nightshift job update ${id} --budget ${suggestedAmount(budget + (rest > budget ? rest : budget))}`
-    )
+  if (left < price || (inBudget <= inAccount && inBudget <= (inLimit ?? inBudget))) {
+    const command = `nightshift job update ${id} --budget ${suggestedAmount(budget + (rest > budget ? rest : budget))}`
+    const text = `${next}; ${formatByc(left)} BYC are left of the job's budget; to raise it: ${command}`
+    return reason('BUDGET_EXHAUSTED', text, command)
+  }
   if (inLimit !== undefined && (inLimit < price || inLimit < inAccount)) {
     const limit = suggestedAmount(spentIn(spendingOf(state, user), turn.date) + inLimit + rest)
-    return reason('MONTHLY_LIMIT', `${limitText(turn, user)}; ${next}: ${limitRemedy(user, limit)}`)
+    const { text, command } = limitRemedy(user, limit)
+    return reason('MONTHLY_LIMIT', `${limitText(turn, user)}; ${next}: ${text}`, command)
   }
-  const remedy = topUpRemedy(state, job.record, suggestedAmount(rest))
-  return reason('PURSE_EMPTY', `${lowAccountText(state, job.record)}; ${next}: ${remedy}`)
+  const { text, command } = topUpRemedy(state, job.record, suggestedAmount(rest))
+  return reason('PURSE_EMPTY', `${lowAccountText(state, job.record)}; ${next}: ${text}`, command)
 }
 
 /** Mints funds into a user's account. Jobs waiting for funds resume automatically. */

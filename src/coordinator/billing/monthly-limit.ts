@@ -1,5 +1,6 @@
 import { formatByc, isEnough } from '../../model/bytechip.ts'
 import { NightshiftError } from '../../model/errors.ts'
+import type { Advice } from '../../model/reasons.ts'
 import type { CoordinatorState, Spending } from '../state.ts'
 import { SPENDING } from '../tables.ts'
 import type { Turn } from '../turn.ts'
@@ -52,7 +53,7 @@ export function limitLeft({ state, date }: Turn, user: string): bigint | undefin
 export function checkLimit(turn: Turn, user: string, units: bigint): void {
   const left = limitLeft(turn, user)
   if (left === undefined || isEnough(left, units)) return
-  throw new NightshiftError('NS_E_FUNDS', limitText(turn, user), { remedy: limitRemedy(user) })
+  throw new NightshiftError('NS_E_FUNDS', limitText(turn, user), { remedy: limitRemedy(user).text })
 }
 
 export function limitText({ state, date }: Turn, user: string): string {
@@ -62,9 +63,7 @@ export function limitText({ state, date }: Turn, user: string): string {
   return `the jobs of ${user} may cost ${limit} BYC a month, and have taken ${spent} BYC in ${monthOf(date)}`
 }
 
-export function limitRemedy(user: string, amount = 'BYC'): string {
-  return (
-    'wait for the next month, or have an administrator raise the limit: ' +
-    `nightshift user change ${user} --monthly-limit ${amount}`
-  )
+export function limitRemedy(user: string, amount = 'BYC'): Advice {
+  const command = `nightshift user change ${user} --monthly-limit ${amount}`
+  return { text: `wait for the next month, or have an administrator raise the limit: ${command}`, command }
 }

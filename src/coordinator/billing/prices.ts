@@ -3,6 +3,7 @@ import { workMs } from '../scheduling/estimates.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import { chunkPrice } from '../../market/pricing.ts'
 import { billingPolicy } from './policy.ts'
+import type { Advice } from '../../model/reasons.ts'
 import { suggestedAmount } from '../remedies.ts'
 
 /** Maximum chunk price: the submitter's limit, or four times the suggested tariff within the budget. */
@@ -27,7 +28,7 @@ export function askedPrice(state: CoordinatorState, job: Job, { peer, offer }: W
 }
 
 /** The end of a stall reason if bids were too high: a limit that admits most of them, with room for longer runs. */
-export function priceRemedy(state: CoordinatorState, job: Job): string {
+export function priceRemedy(state: CoordinatorState, job: Job): Advice {
   const asked = [...job.live.explanations].flatMap(([peer, reasons]) => {
     const [worker, outcome] = [state.workers.get(peer), job.live.outcomes.get(peer)]
     if (worker === undefined || !reasons.some(({ code }) => code === 'PRICE_TOO_HIGH')) return []
@@ -36,7 +37,8 @@ export function priceRemedy(state: CoordinatorState, job: Job): string {
       : askedPrice(state, job, worker)
   })
   const median = asked.sort((a, b) => Number(a - b))[Math.floor((asked.length - 1) / 2)]
-  if (median === undefined) return ''
+  if (median === undefined) return { text: '' }
   const price = median > priceCeiling(job) ? median : priceCeiling(job)
-  return `; to pay more: nightshift job update ${job.record.id} --max-price ${suggestedAmount(4n * price)}`
+  const command = `nightshift job update ${job.record.id} --max-price ${suggestedAmount(4n * price)}`
+  return { text: `; to pay more: ${command}`, command }
 }

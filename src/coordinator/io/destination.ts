@@ -2,7 +2,7 @@
 import { readRemoteFile, withRemoteRetries } from '../../data/sources/remote-stores.ts'
 import type { BucketObjects, RemoteFile, StoredObject } from '../../data/sources/store-types.ts'
 import { sha256Of } from '../../fs/file-hash.ts'
-import { DESTINATION_WARNING, isBucket } from '../../model/direct.ts'
+import { isBucket } from '../../model/direct.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import { counted, someOf } from '../../model/labels.ts'
@@ -48,7 +48,7 @@ export class Destination {
     this.#io = io
     this.#record = record
     this.#objects = objects
-    this.#name = `${DESTINATION_WARNING} ${name}`
+    this.#name = `the destination ${name}`
     this.#signal = signal
   }
 

@@ -5,7 +5,7 @@ import { earlyFailureWarning } from '../verification/pipeline/early-failure.ts'
 import { peerAccount } from '../../ledger/accounts.ts'
 import type { Calibrations } from '../../market/estimate.ts'
 import { formatByc } from '../../model/bytechip.ts'
-import type { EngineChoice, JobView } from '../../model/job.ts'
+import type { EngineChoice, JobView, JobWarning } from '../../model/job.ts'
 import type { Reason } from '../../model/reasons.ts'
 import { jobEnded, jobFinal } from '../../model/states.ts'
 import type { Evidence } from '../../verification/evidence.ts'
@@ -87,7 +87,7 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
       overhead: computed === 0 ? 0 : Math.round((record.executions / computed) * 100) / 100,
       suspect: record.nondeterministic !== undefined
     },
-    warnings: warningsOf(state, job, now),
+    ...warningsOf(state, job, now),
     ...(lost.length === 0 ? {} : { lost }),
     chunks: { total: record.chunkCount, done: record.verified, failed: record.failed, active: job.active.size },
     rate,
@@ -110,23 +110,26 @@ function reuseOf({ spec: { reuse }, reused = 0, notReused }: JobRecord): Pick<Jo
 }
 
 /** Warnings for the owner of a job. */
-function warningsOf(state: CoordinatorState, job: Job, now: number): readonly string[] {
+function warningsOf(state: CoordinatorState, job: Job, now: number): Pick<JobView, 'warnings' | 'warningDetails'> {
   const { record } = job
   const { inputWarnings = [], partitionerWarnings = [], assemblerWarnings = [], destinationWarnings = [] } = record
-  return [
+  const urgent = (text: string): JobWarning => ({ text, isUrgent: true })
+  const all: JobWarning[] = [
     ...requirementWarnings(record.spec.app.manifest),
-    ...(record.dataPathNotice === undefined ? [] : [record.dataPathNotice]),
+    ...(record.dataPathNotice === undefined ? [] : [urgent(record.dataPathNotice)]),
     ...overrideWarnings(record),
-    ...inputWarnings,
+    ...inputWarnings.map(urgent),
     ...partitionerWarnings,
     ...assemblerWarnings,
-    ...destinationWarnings,
+    ...destinationWarnings.map(urgent),
     ...missingChunks(record),
     ...endNotices(record),
-    ...[earlyFailureWarning(job), lostMachinesWarning(job), stopNotice(record)].filter(text => text !== undefined),
+    ...[earlyFailureWarning(job), lostMachinesWarning(job), stopNotice(record)].filter(it => it !== undefined),
     ...checkpointWarnings(record),
     ...verificationWarnings(state, job, now)
-  ]
+  ].map(warning => (typeof warning === 'string' ? { text: warning } : warning))
+  const warningDetails = all.filter(({ isUrgent, command }) => isUrgent === true || command !== undefined)
+  return { warnings: all.map(({ text }) => text), ...(warningDetails.length > 0 && { warningDetails }) }
 }
 
 function stopNotice({ stopping }: JobRecord): string | undefined {

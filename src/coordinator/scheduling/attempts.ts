@@ -257,7 +257,8 @@ export function failChunk(turn: Turn, job: Job, chunk: Chunk, code: ReasonCode, 
   chunk.error = {
     code: 'NS_E_APP_FAILED',
     message: `${code}: ${message}`,
-    remedy: failedChunkRemedy(job.record, chunk, code)
+    ...failedChunkRemedy(job.record, chunk, code),
+    reasonCode: code
   }
   countFailed(job, chunk)
   publishFailure(turn, job, chunk)

@@ -117,11 +117,12 @@ function blame([isFirst, isSecond]: Both<boolean>): Pick<Difference, 'severity' 
 /** Reports the findings in a member as those of its archive. A command for a member does not read the archive. */
 function within(member: string, { report, accept, skip, measure }: Reporter): Reporter {
   const prefix = member === '' ? '' : `${member}, `
+  const inMember = member === '' ? {} : { numberLine: undefined }
   return {
     report: ({ format, noise, ...finding }) => {
       const outer = member === '' ? GZIPPED_FORMATS[format ?? ''] : undefined
       const remedy = format !== undefined && outer === undefined ? {} : { format: outer, noise }
-      report({ ...finding, ...remedy, place: prefix + finding.place })
+      report({ ...finding, ...remedy, place: prefix + finding.place, ...inMember })
     },
     accept: found => accept({ ...found, place: prefix + found.place }),
     skip: part => skip(prefix + part),

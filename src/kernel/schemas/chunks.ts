@@ -15,7 +15,13 @@ import {
   usage
 } from './fields.ts'
 
-export const storedError = object({ code: text, message: text, remedy: optional(text) })
+export const storedError = object({
+  code: text,
+  message: text,
+  remedy: optional(text),
+  reasonCode: optional(text),
+  limitOption: optional(text)
+})
 
 export const lossFields = {
   machine: text,

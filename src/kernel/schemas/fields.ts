@@ -22,7 +22,7 @@ export const oneOf = <T extends string>(...values: T[]) =>
 
 export const blob = object({ sha256: text, size: number })
 export const files = Type.Array(object({ path: text, size: number, sha256: text }))
-export const reasonRecord = object({ code: text, text })
+export const reasonRecord = object({ code: text, text, command: Type.Optional(text) })
 export const jobHistory = Type.Array(
   object({
     at: number,

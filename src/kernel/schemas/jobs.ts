@@ -28,6 +28,7 @@ const difference = optional(
     severity: oneOf('near', 'uncertain', 'different'),
     file: text,
     place: text,
+    numberLine: optional(number),
     expected: text,
     actual: text,
     tolerance: optional(number),

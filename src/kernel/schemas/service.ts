@@ -16,6 +16,7 @@ import {
   reasonRecord,
   text
 } from './fields.ts'
+import { storedError } from './chunks.ts'
 
 const pipeline = {
   description: text,
@@ -171,6 +172,6 @@ export const SERVICE_SCHEMAS = {
     after: optional(list(text)),
     reason: optional(reasonRecord),
     warnings: list(text),
-    error: optional(object({ code: text, message: text, remedy: optional(text) }))
+    error: optional(storedError)
   })
 }

@@ -27,9 +27,9 @@ export function placementError(job: JobView): JobError {
   }
 }
 
-/** The reason ends in the command that helps, if there is one. */
+/** A coordinator before 0.7 names the command only in the reason's text, which the error's message quotes. */
 function placementRemedy({ id, reason }: JobView): string {
-  const [command] = /nightshift (job|wallet|user) [^";]+/.exec(reason?.text ?? '') ?? []
+  const command = reason?.command
   if (command?.includes('&&') === true) return `add workers, or go on as a new job: ${command}`
   const first = command === undefined ? 'add what is missing' : `run "${command}"`
   return `${first}, and it resumes automatically; or "nightshift job abort ${id}", which keeps its results`
@@ -46,8 +46,8 @@ export async function withDebugRemedy(
   const job = await withDebugCommands(frontend, running, signal)
   const { error } = job
   const dir = running.appDir ?? localPathsOf(job.id).app
-  if (error?.remedy === undefined || dir === undefined || !/EXIT_NONZERO|ENTRYPOINT_INVALID/.test(error.message))
-    return job
+  const mayLackPackage = error?.reasonCode === 'EXIT_NONZERO' || error?.reasonCode === 'ENTRYPOINT_INVALID'
+  if (error?.remedy === undefined || dir === undefined || !mayLackPackage) return job
   const advice = installAdvice(await readRecipe(dir).catch(() => undefined))
   return advice === undefined ? job : { ...job, error: { ...error, remedy: `${error.remedy}\n    ${advice}` } }
 }
@@ -61,7 +61,6 @@ async function withDebugCommands(
   if (error?.code !== 'NS_E_CHUNK_FAILED' || error.remedy === undefined) return job
   const dir = quoted(appDir ?? 'DIR')
   if (!isLocal) return { ...job, error: { ...error, remedy: withLocalPaths(job.id, error.remedy, appDir) } }
-  const [limit] = /--(task-timeout|memory) \w+$/.exec(error.remedy) ?? []
   const client = await connect()
   const { tasks } = await client.get<{ tasks: readonly AttemptView[] }>(
     `/v1/computing/jobs/${job.id}/tasks?state=failed`
@@ -77,7 +76,7 @@ async function withDebugCommands(
   )
   const remedy = [
     `chunk ${lost.chunk} is saved in ${out}; try the fixed app on it, then run the job again` +
-      `${limit === undefined ? '' : `, or add ${limit}`}:`,
+      `${error.limitOption === undefined ? '' : `, or add ${error.limitOption}`}:`,
     `nightshift app test ${dir} --input ${quoted(data)}${params.join('')}`
   ].join('\n    ')
   return { ...job, error: { ...error, remedy } }

@@ -19,6 +19,7 @@ import { builtinEngines } from '../../data/engines/engines.ts'
 import type { BlockKind, DataLocation, Template } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { addressOf, isRemote, locationOf } from '../../model/address.ts'
+import { defaultJobName } from '../../model/job-name.ts'
 import { buildJob } from './build-job.ts'
 import { approveSharing, blockToSend } from '../approval/sharing.ts'
 import type { JobOptions } from './options.ts'
@@ -283,7 +284,7 @@ function nameOf({ app, options }: PreparedJob): string {
   if (input === '-' || appName === '') return appName
   // The name appears in shared receipts, so drop the URL's credentials and signature.
   const url = /^https?:\/\//.test(input) && URL.canParse(input) ? new URL(input) : undefined
-  return `${appName} on ${basename(url === undefined ? input : url.host + url.pathname)}`
+  return defaultJobName(appName, basename(url === undefined ? input : url.host + url.pathname))
 }
 
 /** Returns an app reference for the coordinator: a tag unchanged, or a directory's hash after uploading it. */

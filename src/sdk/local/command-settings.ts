@@ -165,16 +165,16 @@ const MAX_QUOTED_BYTES = 16 * 1024 ** 2
 
 /** Whole lines tell a time or a seed from a result, where two numbers do not. */
 async function withLines(found: Difference, settings: CompareSettings, runs: readonly KeptRun[]): Promise<Difference> {
-  const [place, number] = /^line (\d+)(?=, number \d+$)/.exec(found.place) ?? []
-  if (place === undefined || ruleFinder(settings)(found.file).through !== undefined) return found
+  const { numberLine } = found
+  if (numberLine === undefined || ruleFinder(settings)(found.file).through !== undefined) return found
   const lines: string[] = []
   for (const { dir } of runs) {
     const text = (await buffer(fileBytes(join(dir, found.file), { end: MAX_QUOTED_BYTES }))).toString()
-    const line = text.includes('\0') ? undefined : text.split('\n')[Number(number) - 1]
+    const line = text.includes('\0') ? undefined : text.split('\n')[numberLine - 1]
     if (line === undefined || line.length > MAX_DIFFERENCE_CHARS) return found
     lines.push(JSON.stringify(line.trim()))
   }
-  return { ...found, place, expected: lines[0] ?? '', actual: lines[1] ?? '' }
+  return { ...found, place: `line ${numberLine}`, expected: lines[0] ?? '', actual: lines[1] ?? '' }
 }
 
 /** A stream has at least the runner's token of 32 characters, on a line of its own. */

@@ -55,7 +55,9 @@ describe('numbers in text', () => {
     const other = rest.replaceAll('2.0000001', '2.00000005')
     expect(await compare('a.csv', `0,1.000\n${rest}5,3.000\n`, `0,1.100\n${other}5,4.500\n`)).toMatchObject({
       first: { file: 'a.csv', place: 'line 1, number 2', expected: '1.000', actual: '1.100' },
-      largest: [{ place: 'line 100002, number 2', expected: '3.000', actual: '4.500', tolerance: 0.5 }]
+      largest: [
+        { place: 'line 100002, number 2', numberLine: 100_002, expected: '3.000', actual: '4.500', tolerance: 0.5 }
+      ]
     })
   })
 })

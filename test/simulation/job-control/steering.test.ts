@@ -65,7 +65,7 @@ describe('a running job', () => {
     const attempt = { jobId: ID, chunk: chunk.index, epoch }
     const failed = { attempt, failureClass: 'app', reason: reason('TIMEOUT', 'too long'), exitCode: 0, stderrTail: '' }
     net.onCoordinator({ kind: 'message', peer, message: { failed } })
-    expect(failedChunkRemedy(job.record, chunk, 'TIMEOUT')).toContain(`nightshift job retry ${ID} ${option}`)
+    expect(failedChunkRemedy(job.record, chunk, 'TIMEOUT').remedy).toContain(`nightshift job retry ${ID} ${option}`)
   })
 
   it('keeps to a lowered budget, and goes on with the one that it suggests', () => {

@@ -22,10 +22,12 @@ describe('a job whose first chunks fail alike', () => {
   it('says so early, tries the others once, and fails as a whole', () => {
     const { network, job } = start(1, times(3, { failsWith: 'app' }))
     for (let i = 0; i < 100 && earlyFailureWarning(job) === undefined; i++) network.run(500)
-    expect(earlyFailureWarning(job)).toContain(`nightshift job logs ${ID}`)
+    expect(earlyFailureWarning(job)?.text).toContain(`nightshift job logs ${ID}`)
+    expect(earlyFailureWarning(job)?.isUrgent).toBe(true)
     expect(job.record.executions).toBeLessThanOrEqual(9)
     network.run(3_600_000)
     expect(job.record).toMatchObject({ state: 'FAILED', failed: CHUNKS, error: { code: 'NS_E_CHUNK_FAILED' } })
+    expect(job.record.error?.reasonCode).toBe('EXIT_NONZERO')
     expect(job.record.executions).toBeLessThanOrEqual(CHUNKS + 6)
   })
 

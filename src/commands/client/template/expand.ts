@@ -1,6 +1,7 @@
 import { randomInt } from 'node:crypto'
 import { normalize } from 'node:path'
 import { NightshiftError } from '../../../model/errors.ts'
+import { defaultJobName } from '../../../model/job-name.ts'
 import { counted } from '../../../model/labels.ts'
 import type { FilledCommand, CommandRequest, CommandStdin, LocalFile } from '../types.ts'
 import { FileFinder, FROM_OUTSIDE, literally } from './file-finder.ts'
@@ -111,7 +112,7 @@ export async function expandCommands(request: ExpandRequest): Promise<Expansion>
     commands,
     base,
     lists: sources.flatMap(source => ('file' in source ? (finder.list(source.file) ?? []) : [])),
-    name: `${programOf(template)} on ${sources.map(sourceName).join(' × ') || 'standard input'}`.slice(0, 150),
+    name: defaultJobName(programOf(template), sources.map(sourceName).join(' × ') || 'standard input').slice(0, 150),
     declaredOutputs: ({ args }) => [
       ...namedPaths(template, args),
       ...(request.return ?? []).flatMap(name =>

@@ -2,7 +2,7 @@
 import { isRemote } from '../../../model/address.ts'
 import { hasProvisionalKey } from '../../../model/pending-hash.ts'
 import { AccessDenied, UnsupportedRequest } from '../../../data/sources/store-types.ts'
-import { DIRECT_WARNING, STAGING_DIR, isPassthrough, type SignedWriters, whyNotDirect } from '../../../model/direct.ts'
+import { STAGING_DIR, isPassthrough, type SignedWriters, whyNotDirect } from '../../../model/direct.ts'
 import { NightshiftError } from '../../../model/errors.ts'
 import { jobFinal } from '../../../model/states.ts'
 import { formatBytes } from '../../../util/format.ts'
@@ -79,9 +79,9 @@ export async function chooseDataPath(
     try {
       const { writers, isRetained } = await new Staging(io, record).probe(signal)
       const direct = { writers }
-      if (isAsked) return isRetained ? { direct, notice: `${DIRECT_WARNING} used, although ${RETAINED}` } : { direct }
+      if (isAsked) return isRetained ? { direct, notice: `--direct was used, although ${RETAINED}` } : { direct }
       const notice =
-        `${DIRECT_WARNING} chosen for this job, because ${shortage(need)}; ` +
+        `--direct was chosen for this job, because ${shortage(need)}; ` +
         `its results wait in ${STAGING_DIR}/ in the destination`
       if (!isRetained) return { direct, notice }
       obstacle = `you must ask, because ${RETAINED}`
@@ -94,9 +94,7 @@ export async function chooseDataPath(
   }
   const refusal = diskRefusal(record, need, false, obstacle)
   if (refusal !== undefined) throw refusal
-  return isAsked
-    ? { notice: `${DIRECT_WARNING} not used, and all data passes through the coordinator: ${obstacle}` }
-    : {}
+  return isAsked ? { notice: `--direct was not used, and all data passes through the coordinator: ${obstacle}` } : {}
 }
 
 const RETAINED =

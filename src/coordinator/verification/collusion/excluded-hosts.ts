@@ -117,10 +117,12 @@ function hostsExpected({ record, live: { round, missingSince } }: Job): number {
 }
 
 export function tooManyExcluded(state: CoordinatorState, job: Job): Reason {
-  const open = job.record.spec.config.trust === 'verified' ? `, or ${resubmission(job.record, '--trust open')}` : ''
+  const open = job.record.spec.config.trust === 'verified' ? resubmission(job.record, '--trust open') : undefined
+  const price = priceRemedy(state, job)
   return reason(
     'NO_MATCHING_WORKER',
     'many workers are unproven, too expensive, out of credit or quota, or failing, and the others may collude: ' +
-      `add workers, or trust one with "coordinator --trust <peer>"${open}${priceRemedy(state, job)}`
+      `add workers, or trust one with "coordinator --trust <peer>"${open ? `, or ${open.text}` : ''}${price.text}`,
+    open?.command ?? price.command
   )
 }

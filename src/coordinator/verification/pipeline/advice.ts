@@ -22,6 +22,7 @@ import {
   type ProposedSettings,
   widened
 } from '../../../model/proposed-rules.ts'
+import type { Advice } from '../../../model/reasons.ts'
 import { jobEnded } from '../../../model/states.ts'
 import { quoted } from '../../../util/shell-line.ts'
 import type { DifferenceKind, JobRecord } from '../../job-state.ts'
@@ -75,7 +76,7 @@ export function globOfFile(file: string): string {
 }
 
 /** Shows a difference that the job's settings do not accept, with what would get the job through. */
-export function differenceAdvice(record: JobRecord): string | undefined {
+export function differenceAdvice(record: JobRecord): Advice | undefined {
   const { differences = [], differenceKinds: kinds = [] } = record
   const confirmed = kinds.filter(kind => kind.missing !== undefined || confirmedSightings(kind).length > 0)
   const unexplained = confirmed.filter(({ name }) => name === UNEXPLAINED)
@@ -86,14 +87,18 @@ export function differenceAdvice(record: JobRecord): string | undefined {
   if (dispute === undefined || kinds.length === 0) return undefined
   const { chunk, machines, largest } = dispute
   const seen = `results of chunk ${chunk} differ between ${machines.join(' and ')}: ${describeDifference(largest)}`
-  return confirmed.length === 0 ? seen : `${seen}. ${remedyFor(record, confirmed, unexplained)}`
+  return confirmed.length === 0 ? { text: seen } : introduced(`${seen}.`, remedyFor(record, confirmed, unexplained))
+}
+
+function introduced(sentence: string, advice: Advice): Advice {
+  return { ...advice, text: `${sentence} ${advice.text}` }
 }
 
 function remedyFor(
   record: JobRecord,
   kinds: readonly DifferenceKind[],
   unexplained: readonly DifferenceKind[]
-): string {
+): Advice {
   const { spec, nondeterministic, coverage, referenceRuns, verified } = record
   const rules: CompareRules = { ...spec.config.compare }
   for (const kind of kinds) {
@@ -102,14 +107,16 @@ function remedyFor(
     if (Object.keys(rule).length > 0) rules[kind.glob] = rule
   }
   if (!hasShell(spec.app.manifest.platform) && Object.values(rules).some(({ through }) => through !== undefined))
-    return 'Keep times out of the results, name the other files with --check, or give the app a "comparator" script'
+    return {
+      text: 'Keep times out of the results, name the other files with --check, or give the app a "comparator" script'
+    }
   if (unexplained.length === 0) {
     const tool = kinds.find(({ missing }) => missing !== undefined)?.missing
     const first =
       tool === undefined
         ? 'If both are right, loosen the comparison.'
         : `To compare such files by content, run "${INSTALL_COMMANDS[tool]}" on the coordinator.`
-    return `${first} ${howToApply(record, settingsFor(record, rules))}`
+    return introduced(first, howToApply(record, settingsFor(record, rules)))
   }
   // A file depends on the machine only if the program has been seen to repeat it.
   const hasRepeated =
@@ -119,16 +126,16 @@ function remedyFor(
   const byClass = varying.length < unexplained.length ? 'class' : undefined
   if (varying.length === 0) {
     const how = howToApply(record, settingsFor(record, rules, byClass))
-    return `Runs on one machine agree there, so compare only machines of one kind. ${how}`
+    return introduced('Runs on one machine agree there, so compare only machines of one kind.', how)
   }
   const names = varying.map(({ glob }) => glob).join(', ')
   const cause = `No rule accepts the differences in ${names}. If the program draws random numbers, seed them.`
   const check = remainingFiles(record, varying, rules)
   const test = runsCommands(spec.app.manifest) ? 'map --test' : 'app test DIR --repeat 3'
-  if (check.length === 0) return `${cause} "nightshift ${test}" tries a change on this machine alone`
+  if (check.length === 0) return { text: `${cause} "nightshift ${test}" tries a change on this machine alone` }
   const kept = Object.entries(rules).filter(([glob, { ignore }]) => ignore !== true || spec.config.compare?.[glob])
   const settings = { check, ...settingsFor(record, Object.fromEntries(kept), byClass) }
-  return `${cause} If only the other files matter, check those. ${howToApply(record, settings)}`
+  return introduced(`${cause} If only the other files matter, check those.`, howToApply(record, settings))
 }
 
 /** Globs of the result files that are neither among `varying` nor logs. */
@@ -152,14 +159,17 @@ function settingsFor({ spec }: JobRecord, rules: CompareRules, byClass?: 'class'
 }
 
 /** The options end the text, so that they can be copied. */
-function howToApply({ id, state, spec }: JobRecord, settings: ProposedSettings): string {
+function howToApply({ id, state, spec }: JobRecord, settings: ProposedSettings): Advice {
   const isMetadataOnly = settings.check === undefined && Object.keys(settings.compare ?? {}).length === 0
   const words = isMetadataOnly && settings.determinism === 'bitwise' ? ['--tolerance', '0'] : optionsOf(settings)
   const text = words.map(quoted).join(' ')
-  if (state !== 'COMPLETED') return `Run: nightshift job ${jobEnded(state) ? 'retry' : 'update'} ${id} ${text}`
+  const command = `nightshift job ${jobEnded(state) ? 'retry' : 'update'} ${id} ${text}`
+  if (state !== 'COMPLETED') return { text: `Run: ${command}`, command }
   const replaced = [
     ...(spec.config.tolerance === 0 && hasRounding(settings.compare ?? {}) ? ['--tolerance 0'] : []),
     ...(spec.config.check !== undefined && settings.check !== undefined ? ['--check'] : [])
   ]
-  return `Next time, ${replaced.length === 0 ? '' : `leave out any ${replaced.join(' and ')}, and `}add: ${text}`
+  return {
+    text: `Next time, ${replaced.length === 0 ? '' : `leave out any ${replaced.join(' and ')}, and `}add: ${text}`
+  }
 }

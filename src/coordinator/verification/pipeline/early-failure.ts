@@ -5,7 +5,7 @@ import { requeue } from '../../scheduling/attempts.ts'
 import { pendingChunks } from '../../scheduling/work-left.ts'
 import type { Turn } from '../../turn.ts'
 import type { Reason } from '../../../model/reasons.ts'
-import { EARLY_FAILURE_WARNING } from '../../../model/job.ts'
+import type { JobWarning } from '../../../model/job.ts'
 import { maxColluders } from '../collusion/unable-hosts.ts'
 import { giveUpChunk } from './strikes.ts'
 import { dequeue } from '../../job-counts.ts'
@@ -61,17 +61,21 @@ export function reviewEarlyFailure(turn: Turn, job: Job): void {
   if (!isBusy) early.isMakingUp = true
 }
 
-export function earlyFailureWarning(job: Job): string | undefined {
+export function earlyFailureWarning(job: Job): JobWarning | undefined {
   const early = job.live.earlyFailure
   if (early === undefined || early.first.size < FIRST_CHUNKS || hasResult(job)) return undefined
   if (early.isCredible !== true && job.record.failed === 0) return undefined
   const [chunk = 0] = early.first
   const { code, text } = early.reason
   const others = survivesFailure(job.record) ? 'are retried last' : 'get one try each'
-  return (
-    `${EARLY_FAILURE_WARNING}, and none has succeeded; until one does, the others ${others}. ` +
-    `${code}: ${text}; ${runningJobRemedy(job.record, chunk, code)}`
-  )
+  const remedy = runningJobRemedy(job.record, chunk, code)
+  return {
+    ...remedy,
+    text:
+      `the first chunks have failed alike, and none has succeeded; until one does, the others ${others}. ` +
+      `${code}: ${text}; ${remedy.text}`,
+    isUrgent: true
+  }
 }
 
 /** Includes results that are not verified yet. Reused ones say nothing about this job's settings. */

@@ -9,6 +9,7 @@ import { accuserIn, reputationOf } from '../trust.ts'
 import type { CoordinatorState } from '../../state.ts'
 import { runsCommands } from '../../../model/command-results.ts'
 import { counted, shortPeer } from '../../../model/labels.ts'
+import type { Advice } from '../../../model/reasons.ts'
 import { jobEnded } from '../../../model/states.ts'
 import { isBanned } from '../../../verification/worker-reputation.ts'
 import { claimsOf } from '../../billing/back-pay.ts'
@@ -27,7 +28,7 @@ export function achievedConfidence(record: JobRecord): number | undefined {
 }
 
 /** What the job's owner should know about results that differed. */
-export function verificationWarnings(state: CoordinatorState, job: Job, now: number): readonly string[] {
+export function verificationWarnings(state: CoordinatorState, job: Job, now: number): readonly (string | Advice)[] {
   const { record } = job
   const excluded = (record.excluded ?? []).filter(({ terms }) => terms === exclusionTerms(job)).map(({ text }) => text)
   return [
@@ -75,15 +76,16 @@ function earlierExclusions(state: CoordinatorState, job: Job, now: number): stri
   )
 }
 
-function reusedFromDismissed(state: CoordinatorState, record: JobRecord): string | undefined {
+function reusedFromDismissed(state: CoordinatorState, record: JobRecord): Advice | undefined {
   const { id, reusedFromDismissed: all = [], spec } = record
   const workers = all.filter(worker => spec.config.distrust?.includes(worker) !== true)
   if (workers.length === 0) return undefined
   const options = workers.map(worker => `--distrust ${shortPeer(worker)}`).join(' ')
-  return (
-    `reused results rest on dismissed workers: ${workers.map(worker => machineNameOf(state, worker)).join(', ')}. ` +
-    `To compute those again, ${jobEnded(record.state) ? 'add' : `run: nightshift job update ${id}`} ${options}`
-  )
+  const names = workers.map(worker => machineNameOf(state, worker)).join(', ')
+  const start = `reused results rest on dismissed workers: ${names}. To compute those again,`
+  if (jobEnded(record.state)) return { text: `${start} add ${options}` }
+  const command = `nightshift job update ${id} ${options}`
+  return { text: `${start} run: ${command}`, command }
 }
 
 const APP_REMEDIES =

@@ -23,7 +23,7 @@ export async function compareDatedText(pair: FilePair): Promise<void> {
     const rest = await findingsOf({ ...pair, ...SILENT, regions })
     for (const column of rest.columns) pair.measure(column)
     for (const finding of rest.findings)
-      pair.report({ ...finding, place: `${finding.place} (without ${NAMES[format]})` })
+      pair.report({ ...finding, numberLine: undefined, place: `${finding.place} (without ${NAMES[format]})` })
   })
 }
 

@@ -1,4 +1,5 @@
 import { endianness } from 'node:os'
+import type { DifferenceSeverity } from '../../../model/comparison.ts'
 import { Mismatch } from '../pair.ts'
 import { Sample } from './sample.ts'
 
@@ -15,7 +16,12 @@ export interface Precision {
 }
 
 /** Where a walk is, with both values as they are written. */
-export type Locate = () => { readonly place: string; readonly expected: string; readonly actual: string }
+export type Locate = () => {
+  readonly place: string
+  readonly numberLine?: number
+  readonly expected: string
+  readonly actual: string
+}
 
 /** The same for a pair of an array. */
 export type LocateIn = (index: number) => ReturnType<Locate>
@@ -26,8 +32,13 @@ export interface NumberSink {
   add: (column: number, a: number, b: number, locate: Locate, precision?: Precision) => void
 }
 
-export function mismatchAt({ place, expected, actual }: ReturnType<Locate>): Mismatch {
-  return new Mismatch(place, expected, actual)
+export function mismatchAt(
+  { place, numberLine, expected, actual }: ReturnType<Locate>,
+  severity?: DifferenceSeverity
+): Mismatch {
+  const mismatch = new Mismatch(place, expected, actual, severity)
+  if (numberLine !== undefined) mismatch.finding.numberLine = numberLine
+  return mismatch
 }
 
 /** Later columns are surveyed as one. */

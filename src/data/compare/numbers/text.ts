@@ -1,7 +1,7 @@
 import { both, type FilePair, Mismatch } from '../pair.ts'
 import { IS_WORD_BYTE, LOOKAHEAD, TextCursor } from './text-cursor.ts'
 import { syntaxOf, type TextSyntax } from './text-syntax.ts'
-import type { Locate, NumberSink } from './survey.ts'
+import { type Locate, mismatchAt, type NumberSink } from './survey.ts'
 import { compareNumbers, namedCloseness } from './tolerance.ts'
 import type { DifferenceSeverity } from '../../../model/comparison.ts'
 
@@ -30,6 +30,7 @@ function walk({ regions, rule, report, demandsIdentity }: FilePair, syntax: Text
   let watchesSpelling = rule.tolerance === 0
   const locate: Locate = () => ({
     place: `line ${line}, number ${numbers}`,
+    numberLine: line,
     expected: a.numberText(),
     actual: b.numberText()
   })
@@ -42,7 +43,7 @@ function walk({ regions, rule, report, demandsIdentity }: FilePair, syntax: Text
       // an imaginary part has the rounding errors of its real part
       if (!a.isImaginary || numbers === 1) column = syntax.onNumber()
       if (a.isInteger && b.isInteger && (isSameText(a, b) || !namedCloseness(rule, syntax.nameOf(column)))) {
-        if (!isSameText(a, b)) throw new Mismatch(locate().place, a.numberText(), b.numberText(), severityAt(a, b))
+        if (!isSameText(a, b)) throw mismatchAt(locate(), severityAt(a, b))
       } else {
         precision.decimals = Math.max(a.decimals, b.decimals)
         precision.digits = Math.max(a.digits, b.digits)

@@ -165,7 +165,8 @@ class Judge implements NumberSink {
     const size = difference / Math.max(scale, difference, floor)
     if (size <= this.#acceptedSize) return
     this.#acceptedSize = size
-    this.#pair.accept({ ...locate(), size })
+    const { place, expected, actual } = locate()
+    this.#pair.accept({ place, expected, actual, size })
   }
 
   #limitOf({ limits, closeness }: JudgedColumn, a: number, b: number, precision: Precision | undefined): number {
