@@ -14,6 +14,7 @@ import { type Run, withOutput } from './options.ts'
 import { type CommandOptions, printResult } from './output.ts'
 import { readOwnCluster } from '../node/own-cluster.ts'
 import { quoted } from '../util/shell-line.ts'
+import { interruptibly } from './wait-controller.ts'
 
 /** Longer lists are cut in text output. */
 const MAX_LISTED = 20
@@ -33,7 +34,7 @@ async function backup(given: string, command: CommandOptions): Promise<void> {
   await requireUnused(dir, 'name a new directory; a backup never replaces another')
   const api = await localCoordinator(command.data)
   const snapshot = await api.post<BackupSnapshot>('/v1/computing/snapshots')
-  const bytes = await untilInterrupted(async signal => await saveSnapshot(snapshot, dir, signal))
+  const bytes = await interruptibly('the copy', async signal => await saveSnapshot(snapshot, dir, signal))
   printResult(
     command.output,
     { dir, takenAt: snapshot.takenAt, bytes },
@@ -58,7 +59,8 @@ async function restore(given: string, command: CommandOptions & { readonly revok
   const dataDir = resolve(command.data ?? dataDirectory('coordinator'))
   const { restoreBackup } = await import('../node/backup/restore.ts')
   const revokeKeys = command.revokeKeys === true
-  const restored = await untilInterrupted(
+  const restored = await interruptibly(
+    'the copy',
     async signal => await restoreBackup(resolve(given), dataDir, { revokeKeys, signal })
   )
   const data = command.data === undefined ? '' : ` --data ${quoted(command.data)}`
@@ -102,16 +104,4 @@ function restoredLines({ dataDir, peerId, takenAt, valid, revoked }: Restored, d
     '  4. if its address is new: point its DNS name there, or run "nightshift join --address HOST:PORT"',
     '     on your machines and give volunteers a new invitation'
   )
-}
-
-/** Lets `work` remove its partial copy on Ctrl-C. */
-async function untilInterrupted<T>(work: (signal: AbortSignal) => Promise<T>): Promise<T> {
-  const interrupted = new AbortController()
-  const abort = (): void => interrupted.abort(new NightshiftError('NS_E_ABORTED', 'the copy was interrupted'))
-  process.once('SIGINT', abort).once('SIGTERM', abort)
-  try {
-    return await work(interrupted.signal)
-  } finally {
-    process.off('SIGINT', abort).off('SIGTERM', abort)
-  }
 }

@@ -90,7 +90,6 @@ const SAMPLE_CHUNKS = 60
 /** Under faults a chunk needs more attempts than usual. */
 const RETRIES = 20
 
-/** `nightshift cluster chaos` */
 async function runChaosCommand(command: ChaosCommand): Promise<number> {
   const options = chaosOptions(command)
   checkSize(

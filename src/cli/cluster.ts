@@ -4,7 +4,6 @@ import {
   type BehaviourName,
   type Cluster,
   clusterDown,
-  clusterIsRunning,
   type ClusterSize,
   clusterStop,
   clusterUp,
@@ -22,8 +21,9 @@ import { confirmed } from './prompt.ts'
 import { TERMINAL } from './terminal.ts'
 
 export function define(cluster: Command, run: Run): void {
-  addCommand(cluster, 'up', 'start the cluster, or resume a stopped one')
-    .option('--data <dir>', 'cluster directory')
+  const command = (name: string, description: string): Command =>
+    addCommand(cluster, name, description).option('--data <dir>', 'cluster directory')
+  command('up', 'start the cluster, or resume a stopped one')
     .option(
       '--workers <n>',
       `number of workers, at most 100; default ${DEFAULT_WORKERS}, or the previous count`,
@@ -32,31 +32,22 @@ export function define(cluster: Command, run: Run): void {
     .option('--liars <n>', 'number of malicious workers', parseNonNegativeInt)
     .option('--slow <n>', 'number of slow workers', parseNonNegativeInt)
     .action(run(up))
-  addCommand(cluster, 'stop', 'stop the cluster; "cluster up" resumes its jobs')
-    .option('--data <dir>', 'cluster directory')
-    .action(run(stop))
-  addCommand(cluster, 'down', 'stop the cluster and delete its jobs, results and ledger')
-    .option('--data <dir>', 'cluster directory')
+  command('stop', 'stop the cluster; "cluster up" resumes its jobs').action(run(stop))
+  command('down', 'stop the cluster and delete its jobs, results and ledger')
     .option('--yes', 'skip the confirmation')
     .action(run(down))
   defineChaos(
     addCommand(cluster, 'chaos', 'run a job on a temporary cluster with fault injection and print a report'),
     run
   )
-  addCommand(cluster, 'status', "list the cluster's processes")
-    .option('--data <dir>', 'cluster directory')
-    .action(run(status))
+  command('status', "list the cluster's processes").action(run(status))
 }
 
 function dirOf({ data }: CommandOptions): string {
   return resolve(data ?? clusterDirectory())
 }
 
-interface ClusterUpCommand extends CommandOptions {
-  readonly workers?: number
-  readonly liars?: number
-  readonly slow?: number
-}
+type ClusterUpCommand = CommandOptions & Partial<ClusterSize>
 
 const DEFAULT_WORKERS = 3
 
@@ -64,13 +55,10 @@ export async function up(command: ClusterUpCommand): Promise<void> {
   const dir = dirOf(command)
   const before = await readCluster(dir)
   const size = sizeOf(command, before)
-  if (before === undefined || !(await clusterIsRunning(before)))
-    say(
-      before === undefined
-        ? `starting a coordinator and ${counted(size.workers, 'worker')}`
-        : 'starting the cluster again, with its jobs and its ledger: ' +
-            `a coordinator and ${counted(size.workers, 'worker')}`
-    )
+  const nodes = `a coordinator and ${counted(size.workers, 'worker')}`
+  if (before === undefined) say(`starting ${nodes}`)
+  else if (!(await nodeIsRunning(before.coordinator)))
+    say(`starting the cluster again, with its jobs and its ledger: ${nodes}`)
   await warnIfUnsandboxed(TERMINAL)
   const { workers, coordinator } = await clusterUp({ dir, ...size })
   const columns: Columns<(typeof workers)[number]> = {

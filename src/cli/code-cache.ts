@@ -4,6 +4,7 @@ import { existsSync, mkdirSync, readFileSync, renameSync, statSync, writeFileSyn
 import { createRequire } from 'node:module'
 import { basename, dirname, join, resolve } from 'node:path'
 import { Script } from 'node:vm'
+import { orUndefined } from '../util/fallible.ts'
 
 type ModuleWrapper = (exports: unknown, require: unknown, module: object, filename: string, dirname: string) => void
 
@@ -25,7 +26,8 @@ export class CachedLoader {
     const loaded = this.#modules.get(file)
     if (loaded !== undefined) return loaded.exports
     const source = `(function (exports, require, module, __filename, __dirname) {${readFileSync(file, 'utf8')}\n})`
-    const script = new Script(source, { filename: file, cachedData: this.#cachedData(file) })
+    const cachedData = orUndefined(() => readFileSync(this.#cacheFile(file)))
+    const script = new Script(source, { filename: file, cachedData })
     const module = { script, exports: {} }
     const require = (id: string): unknown =>
       id.startsWith('.') ? this.load(resolve(dirname(file), id)) : this.#require(id)
@@ -55,14 +57,6 @@ export class CachedLoader {
       renameSync(`${target}.${process.pid}`, target)
       return target
     })
-  }
-
-  #cachedData(file: string): Buffer | undefined {
-    try {
-      return readFileSync(this.#cacheFile(file))
-    } catch {
-      return undefined
-    }
   }
 
   #cacheFile(file: string): string {

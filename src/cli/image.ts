@@ -9,14 +9,14 @@ import { counted } from '../model/labels.ts'
 import { imageTools } from '../sdk/images.ts'
 import { TERMINAL } from './terminal.ts'
 import { WaitController } from './wait-controller.ts'
-import { addCommand, type Run, withCoordinator } from './options.ts'
-import { type CommandOptions, EXIT, printResult, saveOrPrint, printRows, say } from './output.ts'
+import { coordinatorCommands, type Run } from './options.ts'
+import { type CommandOptions, EXIT, type OutCommand, printResult, printRows, saveOrPrint, say } from './output.ts'
 import { formatBytes } from '../util/format.ts'
 import { withByteProgress } from './progress.ts'
 import { openChecked } from '../fs/read-file.ts'
 
 export function define(image: Command, run: Run): void {
-  const command = (spec: string, description: string): Command => withCoordinator(addCommand(image, spec, description))
+  const command = coordinatorCommands(image)
   command('list', "list the coordinator's images").action(run(list))
   command('pull <name>', 'pull an image from its registry ahead of a job').action(run(pull))
   command('import <file|->', 'import a "docker save" archive or an OCI layout tar')
@@ -74,12 +74,7 @@ async function importImage(file: string, command: CommandOptions & { readonly na
   )
 }
 
-interface BuildCommand extends CommandOptions {
-  readonly name?: string
-  readonly out?: string
-}
-
-async function build(dir: string, command: BuildCommand): Promise<number> {
+async function build(dir: string, command: OutCommand & { readonly name?: string }): Promise<number> {
   const recipe = await readRecipe(dir)
   if (recipe === undefined)
     throw new NightshiftError('NS_E_IMAGE', `${dir} has neither an image.json nor a requirements.txt`, {

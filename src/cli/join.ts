@@ -1,3 +1,4 @@
+import { once } from 'node:events'
 import { spawn } from 'node:child_process'
 import { type Command, InvalidArgumentError } from 'commander'
 import {
@@ -144,7 +145,6 @@ async function workInForeground(): Promise<number> {
   const worker = spawn(process.execPath, args, { stdio: ['inherit', 'inherit', 'inherit', 'ipc'] })
   process.on('SIGINT', () => undefined)
   process.on('SIGTERM', () => worker.kill('SIGTERM'))
-  return await new Promise((resolve, reject) =>
-    worker.once('error', reject).once('exit', exit => resolve(exit ?? EXIT.error))
-  )
+  await once(worker, 'exit')
+  return worker.exitCode ?? EXIT.error
 }

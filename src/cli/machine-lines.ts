@@ -25,13 +25,7 @@ export const SHARING_LINE =
   "  while it runs the first machine's commands it can read that machine's files, except well-known credentials"
 
 /** The join command for another machine. The echo builtin keeps the code out of process listings. */
-export function nextMachineLines({
-  code,
-  endsAt
-}: {
-  readonly code: string
-  readonly endsAt: number
-}): readonly string[] {
+export function nextMachineLines({ code, endsAt }: { code: string; endsAt: number }): readonly string[] {
   return [
     'To add another machine, install Nightshift there and run:',
     `  echo ${code} | nightshift join -`,
@@ -44,11 +38,10 @@ export function nextMachineLines({
 
 /** Hints for starting the node at boot and stopping it. */
 export function lifecycleHints(role?: 'worker'): readonly string[] {
+  const resumes = role === 'worker' ? 'starts it again' : 'resumes your jobs'
   return [
     '  nightshift service install                   start it at boot',
-    role === 'worker'
-      ? '  nightshift down                              stop it; "nightshift up" starts it again'
-      : '  nightshift down                              stop it; "nightshift up" resumes your jobs'
+    `  nightshift down                              stop it; "nightshift up" ${resumes}`
   ]
 }
 

@@ -27,6 +27,11 @@ export function withCoordinator(command: Command): Command {
   return command.option('--data <dir>', 'data directory of the coordinator')
 }
 
+/** Returns a function that adds subcommands which talk to a coordinator. */
+export function coordinatorCommands(parent: Command): (spec: string, description: string) => Command {
+  return (spec, description) => withCoordinator(addCommand(parent, spec, description))
+}
+
 /** Option for commands that run an app locally. */
 export const ALLOW_PROCESS_ISOLATION = [
   '--allow-process-isolation',

@@ -16,6 +16,10 @@ export interface CommandOptions {
   readonly output: Format
 }
 
+export interface OutCommand extends CommandOptions {
+  readonly out?: string
+}
+
 export const EXIT = { done: 0, error: 1, usage: 2, jobFailed: 3, verification: 4, notPlaced: 5, timeout: 124 } as const
 
 let hintedData: string | undefined

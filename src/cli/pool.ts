@@ -10,14 +10,14 @@ import { findCoordinator } from '../sdk/client/connect.ts'
 import type { Nightshift } from '../sdk/client/nightshift.ts'
 import { quoted } from '../util/shell-line.ts'
 import { formatBytes, formatDuration, present } from '../util/format.ts'
-import { addCommand, integerInRange, parseDurationOption, type Run, withCoordinator } from './options.ts'
+import { coordinatorCommands, integerInRange, parseDurationOption, type Run } from './options.ts'
 import { type CommandOptions, print, printResult, printRows } from './output.ts'
 
 const ROUTE = '/v1/computing/pools'
 const DEFAULT_IDLE_TIMEOUT_MS = 300_000
 
 export function define(pool: Command, run: Run): void {
-  const command = (spec: string, description: string): Command => withCoordinator(addCommand(pool, spec, description))
+  const command = coordinatorCommands(pool)
   command('add', 'start workers through a batch system whenever work waits')
     .addArgument(new Argument('<kind>', 'the batch system').choices(['slurm']))
     .argument('[sbatch-options...]', 'after "--": the resources of one worker, its partition and so on')

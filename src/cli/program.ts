@@ -1,3 +1,4 @@
+import { delimiter, isAbsolute } from 'node:path'
 import { lstat, readdir } from 'node:fs/promises'
 import { Command, CommanderError } from 'commander'
 import { errorMessage, errorView, NightshiftError } from '../model/errors.ts'
@@ -6,8 +7,6 @@ import { closePeerConnections } from '../sdk/client/peer-sockets.ts'
 import { fullVersion } from '../util/program-files.ts'
 import type { Run } from './options.ts'
 import { escapeControls, EXIT, printError, printJson, suggestDataOption } from './output.ts'
-import { requireSupportedPlatform } from './platform.ts'
-import { removeRelativePathEntries } from './search-path.ts'
 
 /** A module that implements one top-level command. */
 interface CommandModule {
@@ -170,4 +169,26 @@ export async function programFor(argv: readonly string[], run: Run): Promise<Com
 /** Inspects raw argv, so that parse errors are also reported as JSON. */
 function wantsJson(argv: readonly string[]): boolean {
   return argv.some((word, i) => word === '--output=json' || (word === '--output' && argv[i + 1] === 'json'))
+}
+
+/** Commands that need a POSIX shell and signals. The others can act as clients of a remote coordinator. */
+const NEED_POSIX = ['up', 'join', 'map', 'worker', 'coordinator', 'cluster', 'service', 'example', 'doctor']
+
+/** @throws NS_E_PLATFORM on native Windows */
+function requireSupportedPlatform(command: string): void {
+  if (process.platform !== 'win32' || !NEED_POSIX.includes(command)) return
+  throw new NightshiftError('NS_E_PLATFORM', `"nightshift ${command}" does not run on native Windows`, {
+    remedy: 'use WSL2: run "wsl --install", then install Node.js, bubblewrap and Nightshift inside it'
+  })
+}
+
+/**
+ * Removes relative PATH entries, such as the one a trailing colon implies. We probe for programs that most machines
+ * lack (nvidia-smi), so an untrusted working directory could otherwise supply them.
+ */
+function removeRelativePathEntries(): void {
+  const dirs = (process.env['PATH'] ?? '').split(delimiter).filter(isAbsolute)
+  // An empty PATH also means the working directory.
+  if (dirs.length === 0) delete process.env['PATH']
+  else process.env['PATH'] = dirs.join(delimiter)
 }

@@ -2,6 +2,7 @@ import type { WriteStream } from 'node:tty'
 import type { createLogUpdate } from 'log-update'
 import { colours, printable, say } from './output.ts'
 import { formatBytes } from '../util/format.ts'
+import type { TransferCounter } from '../sdk/frontend.ts'
 
 /** Text at the bottom of a terminal that is redrawn in place. */
 export class LiveText {
@@ -81,16 +82,6 @@ export class ProgressThrottle {
 const QUIET_MS = 2000
 const REFRESH_MS = 250
 
-/** Counts the bytes of a transfer. */
-export interface ByteCounter {
-  /** Passes data through, counting it. */
-  readonly count: (data: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>
-  /** Counts bytes that needed no transfer. They are excluded from the rate. */
-  readonly skip: (bytes: number) => void
-  /** Sets the count from an external source. */
-  readonly set: (bytes: number, total?: number) => void
-}
-
 /**
  * Shows the progress and rate of `work` on stderr: live on a terminal, otherwise as throttled lines. Updates are
  * timer-driven, so a stalled transfer is visible.
@@ -98,7 +89,7 @@ export interface ByteCounter {
 export async function withByteProgress<T>(
   what: string,
   total: number | undefined,
-  work: (counter: ByteCounter) => Promise<T>
+  work: (counter: TransferCounter) => Promise<T>
 ): Promise<T> {
   const startedAt = performance.now()
   let [done, skipped, all] = [0, 0, total]

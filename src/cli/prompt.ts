@@ -4,6 +4,7 @@ import { createInterface as createDialog } from 'node:readline/promises'
 import { ReadStream } from 'node:tty'
 import { NightshiftError } from '../model/errors.ts'
 import { printable, say } from './output.ts'
+import { orUndefined } from '../util/fallible.ts'
 
 /** Asks for one line at the terminal. Undefined without a terminal, and after Ctrl-C or Ctrl-D. */
 export async function promptLine(question: string): Promise<string | undefined> {
@@ -55,11 +56,7 @@ async function answersYes(question: string, input: ReadStream = process.stdin): 
 /** The terminal input, even when stdin carries data (`--input -`). Undefined without a terminal. */
 function keyboard(): ReadStream | undefined {
   if (process.stdin.isTTY) return process.stdin
-  try {
-    return process.stderr.isTTY ? new ReadStream(openSync('/dev/tty', 'r')) : undefined
-  } catch {
-    return undefined
-  }
+  return process.stderr.isTTY ? orUndefined(() => new ReadStream(openSync('/dev/tty', 'r'))) : undefined
 }
 
 /** Undefined without a terminal. */

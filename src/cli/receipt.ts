@@ -51,6 +51,8 @@ interface VerifyCommand extends CommandOptions, RerunSources {
   readonly seed?: string
 }
 
+type Rerun = { readonly chunks: readonly number[]; readonly seed: string }
+
 /** Verifies a receipt offline. Exits with 4 if a check fails. */
 async function verify(file: string, command: VerifyCommand): Promise<number> {
   const sample =
@@ -68,24 +70,12 @@ async function verify(file: string, command: VerifyCommand): Promise<number> {
     })
   if (command.outputs !== undefined && job !== undefined)
     await compareOutputs(job.sums.outputs, command.outputs, problems)
-  const rerun =
-    sample !== undefined && problems.count === 0 && job?.statement !== undefined
-      ? {
-          chunks: await rerunChunks(
-            TERMINAL,
-            sample,
-            {
-              file,
-              statement: job.statement,
-              recipeText: recipe,
-              outputs: command.outputs === undefined ? undefined : { dir: command.outputs, files: job.sums.outputs }
-            },
-            command,
-            problems
-          ),
-          seed: sample.seed
-        }
-      : undefined
+  let rerun: Rerun | undefined
+  if (sample !== undefined && problems.count === 0 && job?.statement !== undefined) {
+    const outputs = command.outputs === undefined ? undefined : { dir: command.outputs, files: job.sums.outputs }
+    const receipt = { file, statement: job.statement, recipeText: recipe, outputs }
+    rerun = { chunks: await rerunChunks(TERMINAL, sample, receipt, command, problems), seed: sample.seed }
+  }
   const ok = problems.count === 0
   const summary = { ok, problems: problems.named, count: problems.count }
   const statement = worker?.statement ?? job?.statement
@@ -126,26 +116,21 @@ function jobLines(
   outputs: string | undefined,
   { attestations, apps, decidedBy, reusedFrom }: JobReceiptCheck,
   statement: JobStatement,
-  rerun: { readonly chunks: readonly number[]; readonly seed: string } | undefined
+  rerun: Rerun | undefined
 ): string[] {
   const { confidence, checks } = statement
   const level = apps.some(app => app.isPlausibilityOnly === true)
     ? 'none: results are only plausible'
     : `${confidence.achieved ?? 'none'} % in the long run, ${confidence.asked} % asked for`
   const paidWorkers = statement.workers.filter(({ paid }) => paid !== '0').length
+  const appText = ({ name, appHash }: (typeof apps)[number], place: number): string =>
+    `${counted(decidedBy[place] ?? 0, 'chunk')} by ${name} (${appHash.slice(0, 12)})`
   return present(
     `${file} holds: job ${statement.job}, ${statement.state}, signed by coordinator ${statement.coordinator}`,
     `  chunks      ${statement.decided} decided, ${statement.failed} failed, ${statement.chunks} in all; ` +
       (statement.released === undefined ? '' : `${statement.released} more were consumed and released; `) +
       `${attestations} attestations hold`,
-    apps.length > 1 &&
-      '  apps        ' +
-        apps
-          .map(
-            ({ name, appHash }, place) =>
-              `${counted(decidedBy[place] ?? 0, 'chunk')} by ${name} (${appHash.slice(0, 12)})`
-          )
-          .join(', '),
+    apps.length > 1 && `  apps        ${apps.map(appText).join(', ')}`,
     ...[...reusedFrom].map(([job, count]) => `  reused      ${counted(count, 'result')} of job ${job}`),
     `  paid        ${formatByc(BigInt(statement.paid))} BYC to ${counted(paidWorkers, 'worker')}; ` +
       counted(statement.executions, 'execution'),
@@ -172,7 +157,6 @@ function revisionLines({ revisions = [], config }: JobRecipe): string[] {
   })
 }
 
-/** `nightshift receipt export` */
 async function exportLifetime(command: CommandOptions & { readonly out: string }): Promise<void> {
   const { out } = command
   await exportWorkerReceipt(command.data ?? dataDirectory('worker'), out)

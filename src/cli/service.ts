@@ -1,3 +1,4 @@
+import { once } from 'node:events'
 import { spawn } from 'node:child_process'
 import { dirname, resolve } from 'node:path'
 import { createInterface } from 'node:readline'
@@ -7,7 +8,7 @@ import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { cacheDirectory, claimMachineRoot, dataDirectory } from '../util/paths.ts'
 import { logLineText } from '../util/terminal-text.ts'
 import { addCommand, type Run, integerInRange } from './options.ts'
-import { EXIT, type Format, print, printResult, say } from './output.ts'
+import { type CommandOptions, EXIT, print, printResult, say } from './output.ts'
 import { present } from '../util/format.ts'
 import { type ServiceRole, ROLES } from '../cluster/service/unit-files.ts'
 import { platformServiceManager, enableLinger, isLingering, NO_LINGER } from '../cluster/service/manager.ts'
@@ -60,11 +61,7 @@ export function define(service: Command, run: Run): void {
     .action(run(logs))
 }
 
-interface ServiceCommand {
-  readonly output: Format
-}
-
-interface InstallCommand extends ServiceCommand {
+interface InstallCommand extends CommandOptions {
   readonly dryRun?: boolean
   readonly memoryMax: string
 }
@@ -112,7 +109,7 @@ async function installRole(role: ServiceRole, given: readonly string[], command:
 }
 
 /** Prints the outcome of a start and returns the exit code. */
-function report(command: ServiceCommand, role: ServiceRole, outcome: StartOutcome, more: object = {}): number {
+function report(command: CommandOptions, role: ServiceRole, outcome: StartOutcome, more: object = {}): number {
   const log = `"nightshift service logs ${role}" shows its log`
   const lines =
     outcome.kind === 'runs'
@@ -124,12 +121,12 @@ function report(command: ServiceCommand, role: ServiceRole, outcome: StartOutcom
   return outcome.kind === 'runs' || outcome.kind === 'starts' ? EXIT.done : EXIT.error
 }
 
-async function start(role: ServiceRole, command: ServiceCommand): Promise<number> {
+async function start(role: ServiceRole, command: CommandOptions): Promise<number> {
   const { manager, text } = await requireService(role)
   return report(command, role, await startService(manager, role, dataDirectoryIn(manager.command(text), role)))
 }
 
-async function stop(role: ServiceRole, command: ServiceCommand): Promise<void> {
+async function stop(role: ServiceRole, command: CommandOptions): Promise<void> {
   const { manager } = await requireService(role)
   if (command.output !== 'json' && role === 'worker') say('running tasks may finish and hand over their results …')
   await manager.stop(role)
@@ -142,21 +139,17 @@ async function stop(role: ServiceRole, command: ServiceCommand): Promise<void> {
 
 async function logs(
   role: ServiceRole,
-  command: ServiceCommand & { readonly follow?: boolean; readonly lines: number }
+  command: CommandOptions & { readonly follow?: boolean; readonly lines: number }
 ): Promise<number> {
   const { manager } = await requireService(role)
   const [program, ...args] = manager.logs(role, command.lines, command.follow === true)
   const child = spawn(program, args, { stdio: ['ignore', 'pipe', 'inherit'] })
-  const [code] = await Promise.all([
-    new Promise<number>((resolve, reject) =>
-      child.once('error', reject).once('close', exit => resolve(exit ?? EXIT.done))
-    ),
-    (async () => {
-      for await (const line of createInterface({ input: child.stdout }))
-        print(command.output === 'json' ? line : logLineText(line))
-    })()
-  ])
-  return code
+  const printLines = async (): Promise<void> => {
+    for await (const line of createInterface({ input: child.stdout }))
+      print(command.output === 'json' ? line : logLineText(line))
+  }
+  await Promise.all([once(child, 'close'), printLines()])
+  return child.exitCode ?? EXIT.done
 }
 
 /** Rejects options that would make the node fail at every start. */
@@ -180,7 +173,7 @@ async function checkOptions(role: ServiceRole, options: readonly string[]): Prom
 }
 
 /** Drains the node first. */
-async function uninstall(role: ServiceRole, command: ServiceCommand): Promise<void> {
+async function uninstall(role: ServiceRole, command: CommandOptions): Promise<void> {
   const manager = platformServiceManager()
   const file = manager.file(role)
   const text = await installedFile(manager, role)
@@ -202,7 +195,7 @@ async function uninstall(role: ServiceRole, command: ServiceCommand): Promise<vo
 }
 
 /** Exits with 1 if an installed service is not running. */
-async function status(name: ServiceRole | undefined, command: ServiceCommand): Promise<number> {
+async function status(name: ServiceRole | undefined, command: CommandOptions): Promise<number> {
   const services = await serviceReports(name === undefined ? ROLES : [name])
   printResult(command.output, { services }, ...services.flatMap(statusLines))
   return services.every(({ installed, active }) => active || !installed) ? EXIT.done : EXIT.error

@@ -6,8 +6,8 @@ import { scaffoldTemplate } from '../data/blocks/scaffold.ts'
 import { readTemplate } from '../data/blocks/template.ts'
 import type { StoredTemplate } from '../service/records.ts'
 import { quoted } from '../util/shell-line.ts'
-import { addCommand, type Run, withCoordinator } from './options.ts'
-import { type CommandOptions, print, printJson, printResult, printRows } from './output.ts'
+import { addCommand, coordinatorCommands, type Run } from './options.ts'
+import { type CommandOptions, type OutCommand, print, printJson, printResult, printRows } from './output.ts'
 import { recordApproval } from '../sdk/approval/store.ts'
 import { requireApproval } from '../sdk/approval/approve.ts'
 import { hasVisibleBasename, templateCapabilities, templateReplacement } from '../sdk/approval/capabilities.ts'
@@ -15,8 +15,7 @@ import { TERMINAL } from './terminal.ts'
 import { createTemplateFile, pullTemplate, fetchTemplate } from '../sdk/jobs/stored-templates.ts'
 
 export function define(template: Command, run: Run): void {
-  const command = (spec: string, description: string): Command =>
-    withCoordinator(addCommand(template, spec, description))
+  const command = coordinatorCommands(template)
   addCommand(template, 'new <id>', 'scaffold a template file')
     .option('--app <tag>', 'the app that it runs; default: left blank')
     .option('--out <file>', 'default ID.json')
@@ -30,11 +29,7 @@ export function define(template: Command, run: Run): void {
   command('delete <id>', 'delete a template').action(run(remove))
 }
 
-interface FileCommand extends CommandOptions {
-  readonly out?: string
-}
-
-async function create(id: string, { app, output, out }: FileCommand & { readonly app?: string }): Promise<void> {
+async function create(id: string, { app, output, out }: OutCommand & { readonly app?: string }): Promise<void> {
   const file = await createTemplateFile(out ?? `${id}.json`, scaffoldTemplate(id, app))
   await recordApproval(resolve(file))
   printResult(
@@ -59,7 +54,7 @@ async function push(file: string, command: CommandOptions & { readonly public?: 
   printResult(command.output, { id }, `${id} is stored`, `  nightshift job run --template ${quoted(id)} --input FILE`)
 }
 
-async function pull(id: string, { data, output, out }: FileCommand): Promise<void> {
+async function pull(id: string, { data, output, out }: OutCommand): Promise<void> {
   const client = await findCoordinator(data)
   const file = out ?? `${id}.json`
   await pullTemplate(client, id, file)

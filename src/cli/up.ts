@@ -23,6 +23,7 @@ import { lifecycleHints, nextMachineLines, workerLine } from './machine-lines.ts
 import { allowProcessIsolationOption, decideUnsandboxed, type SandboxFlags } from './sandbox-consent.ts'
 import { requireNodeBinaries } from '../cluster/missing-node.ts'
 import { type LabOptions, namesLabOptions, rememberLabOptions, withLabOptions } from './node/lab-options.ts'
+import { interruptibly } from './wait-controller.ts'
 
 export function define(command: Command, run: Run): void {
   withOutput(command)
@@ -138,28 +139,19 @@ async function up(command: UpCommand): Promise<void> {
 /** The nodes are detached and do not receive Ctrl-C, so abort explicitly to avoid a partial start. */
 async function startUnlessInterrupted({ name, address, relay }: UpCommand, hasWorker: boolean): Promise<void> {
   const outside: OutsideAddresses = { announce: address?.map(text => text.replace(/\/p2p\/.*/, '')), relays: relay }
-  const interrupted = new AbortController()
-  const abort = (): void => interrupted.abort(new NightshiftError('NS_E_ABORTED', 'the start was interrupted'))
-  process.once('SIGINT', abort).once('SIGTERM', abort)
-  try {
-    await (hasWorker
-      ? startFirstMachine(name, interrupted.signal, outside)
-      : startWithoutWorker(interrupted.signal, outside))
-  } finally {
-    process.off('SIGINT', abort).off('SIGTERM', abort)
-  }
+  await interruptibly('the start', async signal => {
+    await (hasWorker ? startFirstMachine(name, signal, outside) : startWithoutWorker(signal, outside))
+  })
 }
 
 /** Suggests next commands, depending on whether any jobs exist. */
 async function nextSteps(): Promise<readonly string[]> {
   const jobs = await (await findCoordinator(dataDirectory('coordinator'))).jobs.list({ limit: 1 })
+  const machines = '  nightshift node list                         your machines and what they did'
+  if (jobs.length > 0) return ['  nightshift job list                          your jobs', machines]
   return [
-    ...(jobs.length === 0
-      ? [
-          "  nightshift map 'FOLDER/*' -- COMMAND {}      run a command for each file, on all your machines",
-          '  nightshift app new hello                     make an app of your own, for larger work'
-        ]
-      : ['  nightshift job list                          your jobs']),
-    '  nightshift node list                         your machines and what they did'
+    "  nightshift map 'FOLDER/*' -- COMMAND {}      run a command for each file, on all your machines",
+    '  nightshift app new hello                     make an app of your own, for larger work',
+    machines
   ]
 }

@@ -10,6 +10,14 @@ export function untilInterrupted(): AbortSignal {
   return stop.signal
 }
 
+/** Lets `work` undo what it has begun on Ctrl-C or SIGTERM. */
+export async function interruptibly<T>(what: string, work: (signal: AbortSignal) => Promise<T>): Promise<T> {
+  const interrupted = new AbortController()
+  const abort = (): void => interrupted.abort(new NightshiftError('NS_E_ABORTED', `${what} was interrupted`))
+  process.once('SIGINT', abort).once('SIGTERM', abort)
+  return await work(interrupted.signal).finally(() => process.off('SIGINT', abort).off('SIGTERM', abort))
+}
+
 const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
 
 /** Why a command stops waiting for a job that has not ended. */

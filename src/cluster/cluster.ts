@@ -94,10 +94,6 @@ async function checkDirectory(dir: string): Promise<void> {
   })
 }
 
-export async function clusterIsRunning(cluster: Cluster): Promise<boolean> {
-  return await nodeIsRunning(cluster.coordinator)
-}
-
 /**
  * Starts a cluster that outlives this process. A stopped cluster resumes with its identities, jobs and ledger.
  * @throws NS_E_CLUSTER if it is already running, NS_E_USAGE if the directory has unrelated files, NS_E_ISOLATION if it
@@ -106,7 +102,7 @@ export async function clusterIsRunning(cluster: Cluster): Promise<boolean> {
 export async function clusterUp(options: Omit<ClusterOptions, 'owned'>): Promise<Cluster> {
   const existing = await readCluster(options.dir)
   if (existing === undefined) await checkDirectory(options.dir)
-  if (existing !== undefined && (await clusterIsRunning(existing))) {
+  if (existing !== undefined && (await nodeIsRunning(existing.coordinator))) {
     throw new NightshiftError('NS_E_CLUSTER', `a cluster of ${existing.workers.length} workers runs already`, {
       remedy: 'use it, or end it with "nightshift cluster down"'
     })

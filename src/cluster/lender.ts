@@ -67,11 +67,8 @@ async function reload(lending: Lending, upgrades: boolean): Promise<boolean> {
   if (!isBusy && !(isLeaving && (before.publicName ?? before.team) !== undefined)) return false
   await writeLending(dataDir, lending)
   // a worker of an earlier release has no such route
-  const hasReloaded = await new ApiClient(endpoint, 'worker').post('/v1/owner/lending/reload').then(
-    () => true,
-    () => false
-  )
-  if (isBusy && hasReloaded) return true
+  const reply = await new ApiClient(endpoint, 'worker').post('/v1/owner/lending/reload').catch(() => undefined)
+  if (isBusy && reply !== undefined) return true
   await writeLending(dataDir, before)
   return false
 }

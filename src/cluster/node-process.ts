@@ -13,6 +13,7 @@ import { deadline } from '../util/deadline.ts'
 import { requireDatabaseSpace } from '../fs/disk-reserve.ts'
 import { builtProgram } from '../util/program-files.ts'
 import { logOf } from '../node/log-rotation.ts'
+import { orUndefined } from '../util/fallible.ts'
 
 /** A node that runs in a process of its own. */
 export interface NodeProcess {
@@ -111,11 +112,7 @@ export async function logTail(logFile: string): Promise<string> {
 export async function nodeIsRunning(node: Pick<NodeProcess, 'pid' | 'dataDir'>): Promise<boolean> {
   // These may come from an untrusted file: pid -1 signals every process, and "" matches every argv.
   if (!(node.pid > 0) || node.dataDir === '') return false
-  try {
-    process.kill(node.pid, 0)
-  } catch {
-    return false
-  }
+  if (orUndefined(() => process.kill(node.pid, 0)) === undefined) return false
   const argv = await argvOf(node.pid)
   // Likewise, a forged dataDir must not match an unrelated process by its argv[0].
   if (!argv.includes('--data')) return false
@@ -126,10 +123,7 @@ export async function nodeIsRunning(node: Pick<NodeProcess, 'pid' | 'dataDir'>):
 async function argvOf(pid: number): Promise<{ readonly includes: (word: string) => boolean }> {
   if (process.platform === 'linux') return await processCmdline(pid)
   const list = promisify(execFile)('ps', ['-ww', '-o', 'args=', '-p', String(pid)])
-  return await list.then(
-    ({ stdout }) => stdout,
-    () => ''
-  )
+  return (await list.catch(() => undefined))?.stdout ?? ''
 }
 
 /** Waits for all promises, even after one has failed. Then throws the first error, if there is one. */
@@ -138,7 +132,6 @@ export async function waitForAll<T>(promises: readonly Promise<T>[]): Promise<re
   return await Promise.all(promises)
 }
 
-/** Default grace period for shutdown. */
 const DEFAULT_GRACE_MS = 10_000
 /** Time allowed after each escalation: the second SIGTERM, then SIGKILL. */
 const STOP_MS = 10_000
@@ -157,11 +150,8 @@ export async function stopNodeProcess(
     ['SIGKILL', STOP_MS]
   ] as const) {
     if (!(await nodeIsRunning(node))) return
-    try {
-      process.kill(node.pid, signal)
-    } catch {
-      // Already exited, or EPERM, which the final check reports.
-    }
+    // It may have exited already. The final check reports EPERM.
+    orUndefined(() => process.kill(node.pid, signal))
     const end = Date.now() + ms
     while (Date.now() < end && (await nodeIsRunning(node))) await delay(20)
   }
@@ -177,12 +167,12 @@ const DRAIN_GRACE_MS = 30_000
 /** The endpoint of the node on this data directory, however it was started. Undefined if none responds. */
 export async function runningNode(role: Role, dataDir: string): Promise<Endpoint | undefined> {
   const endpoint = await readEndpoint(dataDir)
-  if (endpoint === undefined) return undefined
-  // The endpoint file may be stale after a crash.
-  return await new ApiClient(endpoint, role).get('/v1/computing/status').then(
-    () => endpoint,
-    () => undefined
-  )
+  return endpoint !== undefined && (await isAnswering(endpoint, role)) ? endpoint : undefined
+}
+
+/** An endpoint file may be stale after a crash. */
+export async function isAnswering(endpoint: Endpoint, role?: Role): Promise<boolean> {
+  return (await new ApiClient(endpoint, role).get('/v1/computing/status').catch(() => undefined)) !== undefined
 }
 
 /**

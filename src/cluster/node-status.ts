@@ -18,17 +18,14 @@ export type NodeStatus = (CoordinatorStatus | ServedWorkerStatus) & { readonly r
 export async function readNodes(dataDir: string | undefined): Promise<NodeStatus[]> {
   const dirs = dataDir === undefined ? localNodeDirs() : [dataDir]
   const endpoints = (await Promise.all(dirs.map(readEndpoint))).filter(endpoint => endpoint !== undefined)
+  if (endpoints.length === 0 && dataDir === undefined)
+    throw new NightshiftError('NS_E_NO_COORDINATOR', 'no node runs on this machine', {
+      remedy: 'start one with "nightshift up", "nightshift coordinator" or "nightshift worker"'
+    })
   if (endpoints.length === 0)
-    throw new NightshiftError(
-      'NS_E_NO_COORDINATOR',
-      dataDir === undefined ? 'no node runs on this machine' : `no node runs on ${dataDir}`,
-      {
-        remedy:
-          dataDir === undefined
-            ? 'start one with "nightshift up", "nightshift coordinator" or "nightshift worker"'
-            : `start it with "nightshift worker --data ${dataDir}", or "nightshift coordinator" if that is what it is`
-      }
-    )
+    throw new NightshiftError('NS_E_NO_COORDINATOR', `no node runs on ${dataDir}`, {
+      remedy: `start it with "nightshift worker --data ${dataDir}", or "nightshift coordinator" if that is what it is`
+    })
   return await Promise.all(
     endpoints.map(async endpoint => {
       const client = new ApiClient(endpoint, 'node')

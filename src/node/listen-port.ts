@@ -69,8 +69,6 @@ async function isFree(port: number): Promise<boolean> {
   return await new Promise(resolve => {
     const server = createServer()
     server.once('error', () => resolve(false))
-    server.listen(port, '0.0.0.0', () => {
-      server.close(() => resolve(true))
-    })
+    server.listen(port, '0.0.0.0', () => server.close(() => resolve(true)))
   })
 }

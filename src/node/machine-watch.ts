@@ -13,6 +13,7 @@ import { abortable } from '../util/deadline.ts'
 import type { Logger } from '../util/logger.ts'
 import { replaceFile } from '../fs/replace-file.ts'
 import type { Machine } from '../worker/state.ts'
+import { pick } from '../util/pick.ts'
 
 /** Poll interval for resource limits and disk space. A poll reads a few small files. */
 const POLL_MS = 30_000
@@ -126,14 +127,8 @@ export class MachineWatch {
       onGpus(hardware.gpus)
     }
     if (hardware.cores !== before.cores || hardware.memoryMiB !== before.memoryMiB) {
-      log.info(
-        {
-          cores: hardware.cores,
-          memoryMiB: hardware.memoryMiB,
-          before: { cores: before.cores, memoryMiB: before.memoryMiB }
-        },
-        'the limits of this machine changed'
-      )
+      const limitsOf = (of: Hardware) => pick(of, ['cores', 'memoryMiB'])
+      log.info({ ...limitsOf(hardware), before: limitsOf(before) }, 'the limits of this machine changed')
     }
     post({
       hardware,
@@ -160,7 +155,7 @@ export class MachineWatch {
   async #save(more: Partial<Measurements>): Promise<void> {
     this.#measured = { ...this.#measured, ...more }
     this.#writing = this.#writing
-      .then(async () => await writeMeasured(this.#options.dataDir, this.#measured))
+      .then(async () => await replaceFile(machineFile(this.#options.dataDir), JSON.stringify(this.#measured)))
       .catch((error: unknown) =>
         this.#options.log.warn({ why: errorMessage(error) }, 'machine measurements could not be saved')
       )
@@ -197,10 +192,6 @@ export async function readMeasured(dataDir: string): Promise<Measurements> {
   } catch {
     return { bandwidth: 0 }
   }
-}
-
-async function writeMeasured(dataDir: string, measured: Measurements): Promise<void> {
-  await replaceFile(machineFile(dataDir), JSON.stringify(measured))
 }
 
 function isNonNegativeInteger(value: unknown): value is number {

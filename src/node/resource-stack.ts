@@ -1,13 +1,11 @@
 import type { Logger } from '../util/logger.ts'
 
-interface Closable {
-  readonly close: () => Promise<void> | void
-}
+type Closable = { readonly close: () => Promise<void> | void }
 
 /** Closes a node's resources in reverse order of opening, continuing past failures. */
 export class ResourceStack {
   readonly #log: Logger
-  #parts: { readonly what: string; readonly close: () => Promise<void> }[] = []
+  readonly #parts: (Closable & { readonly what: string })[] = []
 
   constructor(log: Logger) {
     this.#log = log
@@ -19,7 +17,7 @@ export class ResourceStack {
   }
 
   onClose(what: string, close: () => Promise<void> | void): void {
-    this.#parts.push({ what, close: async () => await close() })
+    this.#parts.push({ what, close })
   }
 
   /** Calls `tick` at an interval until the stack closes. */
@@ -29,9 +27,7 @@ export class ResourceStack {
   }
 
   async close(): Promise<void> {
-    const parts = this.#parts.reverse()
-    this.#parts = []
-    for (const { what, close } of parts) {
+    for (const { what, close } of this.#parts.splice(0).reverse()) {
       try {
         await close()
       } catch (err) {

@@ -13,13 +13,7 @@ import { replaceFile } from '../fs/replace-file.ts'
  * Returns a sign-in URL for the dashboard of a local node, or of the one the user has logged in to. If that one is
  * reached over libp2p, the URL works while `forwarder` listens.
  */
-export async function requestDashboardUrl({
-  data,
-  isWorker = false
-}: {
-  readonly data?: string
-  readonly isWorker?: boolean
-}) {
+export async function requestDashboardUrl({ data, isWorker = false }: { data?: string; isWorker?: boolean }) {
   // a volunteer's machine has no coordinator
   const orWorker = async (error: unknown) => {
     if (!(error instanceof NightshiftError) || error.code !== 'NS_E_NO_COORDINATOR') throw error

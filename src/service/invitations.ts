@@ -138,15 +138,8 @@ export class Invitations {
   }
 
   /** @throws NS_E_INVITATION in a private network */
-  async create({
-    name: given,
-    description,
-    lifeMs,
-    spending = true,
-    addresses = [],
-    url,
-    web = url !== undefined
-  }: NewInvitation): Promise<InvitationView> {
+  async create(wanted: NewInvitation): Promise<InvitationView> {
+    const { name: given, description, lifeMs, spending = true, addresses = [], url, web = url !== undefined } = wanted
     const { coordinator, clock, random, store } = this.#context
     if (coordinator.status().isPrivate) throw privateCoordinatorError()
     const name = coordinatorName(given ?? this.name ?? hostname())
@@ -316,12 +309,10 @@ export class Invitations {
     return { ...record, invitation: writeInvitation({ ...contact, id: record.id }), ...link }
   }
 
-  #opensPage(record: InvitationRecord): boolean {
-    return record.web !== undefined && this.#whyEnded(record) === undefined
-  }
-
   #webRecords(): readonly InvitationRecord[] {
-    const records = [...this.#invitations.values()].filter(record => this.#opensPage(record))
+    const records = [...this.#invitations.values()].filter(
+      it => it.web !== undefined && this.#whyEnded(it) === undefined
+    )
     return records.sort((a, b) => b.createdAt - a.createdAt)
   }
 

@@ -93,12 +93,9 @@ export class Orders {
   async create(
     user: User,
     wanted: OrderChange,
-    {
-      id = newJobId(this.#context.random),
-      startsNow = false,
-      requireRight
-    }: { readonly id?: string; readonly startsNow?: boolean; readonly requireRight?: AuthorizationCheck } = {}
+    options: { readonly id?: string; readonly startsNow?: boolean; readonly requireRight?: AuthorizationCheck } = {}
   ): Promise<OrderedJob> {
+    const { id = newJobId(this.#context.random), startsNow = false, requireRight } = options
     if (this.#list.order(id) !== undefined || this.#list.hasStarted(id)) {
       const existing = this.#list.get(user, id)
       requireOwn(user, existing.order)

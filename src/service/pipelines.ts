@@ -15,6 +15,7 @@ import type { Logger } from '../util/logger.ts'
 import type { JobList } from './job-list.ts'
 import { resolvePredecessor } from './predecessors.ts'
 import type { User } from './records.ts'
+import { pick } from '../util/pick.ts'
 
 const POLL_MS = 250
 
@@ -68,10 +69,7 @@ export class Pipelines {
     return [...ids]
       .flatMap(other => (list.isVisible(user, other) ? (list.get(user, other).job ?? []) : []))
       .sort((a, b) => a.createdAt - b.createdAt)
-      .map(job => {
-        const { name, state, reason, after, inputFrom } = job
-        return { id: job.id, name, state, reason, after, inputFrom }
-      })
+      .map(job => pick(job, ['id', 'name', 'state', 'reason', 'after', 'inputFrom']))
   }
 
   #poll(): void {

@@ -2,13 +2,13 @@ import type { Command } from 'commander'
 import { findCoordinator } from '../../sdk/client/connect.ts'
 import type { JoinTokenView } from '../../service/join-tokens.ts'
 import { timeText } from '../../util/format.ts'
-import { addCommand, parseDurationOption, type Run, withCoordinator } from '../options.ts'
+import { coordinatorCommands, parseDurationOption, type Run } from '../options.ts'
 import { type CommandOptions, printResult, printRows, say } from '../output.ts'
 
 const PATH = '/v1/computing/join-tokens'
 
 export function define(parent: Command, run: Run): void {
-  const command = (spec: string, description: string): Command => withCoordinator(addCommand(parent, spec, description))
+  const command = coordinatorCommands(parent)
   command('create <name>', 'print a new token for "nightshift join --ephemeral"')
     .option('--expires <time>', 'how long new workers may join, like 30d; default: until revoked', parseDurationOption)
     .action(run(create))

@@ -3,13 +3,13 @@ import { findCoordinator } from '../../sdk/client/connect.ts'
 import type { KeyView } from '../../api/routes/accounts.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { createNetworkKey } from '../../network/network-key.ts'
-import { addCommand, type Run, parseDurationOption, withCoordinator } from '../options.ts'
+import { addCommand, coordinatorCommands, parseDurationOption, type Run } from '../options.ts'
 import { type CommandOptions, printResult, printRows } from '../output.ts'
 import { timeText } from '../../util/format.ts'
 import { resolveOutput } from '../../fs/ownership.ts'
 
 export function define(key: Command, run: Run): void {
-  const command = (spec: string, description: string): Command => withCoordinator(addCommand(key, spec, description))
+  const command = coordinatorCommands(key)
   command('create <name>', 'create an API key; it is shown only once')
     .option('--user <id>', 'owner of the key; default: you')
     .option('--expires <time>', 'lifetime, like 90d; default: no expiry', parseDurationOption)

@@ -8,34 +8,35 @@ import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { MAX_ABOUT_CHARS } from '../../model/lab-page.ts'
 import { findCoordinator } from '../../sdk/client/connect.ts'
 import { formatTime } from '../../util/format.ts'
-import { addCommand, type Run, withCoordinator, withOutput } from '../options.ts'
+import { coordinatorCommands, type Run, withCoordinator, withOutput } from '../options.ts'
 import { type CommandOptions, printResult } from '../output.ts'
 
 const PATH = '/v1/auth/page'
 
-export function define(command: Command, run: Run): void {
-  withCoordinator(withOutput(command)).allowExcessArguments(false).action(run(status))
-  withCoordinator(addCommand(command, 'about <file>', 'describe the lab, in Markdown')).action(run(about))
-  withCoordinator(addCommand(command, 'show <job>', "show a job's title and progress"))
+export function define(page: Command, run: Run): void {
+  const command = coordinatorCommands(page)
+  withCoordinator(withOutput(page)).allowExcessArguments(false).action(run(status))
+  command('about <file>', 'describe the lab, in Markdown').action(run(about))
+  command('show <job>', "show a job's title and progress")
     .option('--title <text>', "default: the job's name, without that of its input")
     .option('--remove', 'take it off the page')
     .action(run(editList('jobs')))
-  withCoordinator(addCommand(command, 'news <text>', "add a line of news with today's date"))
+  command('news <text>', "add a line of news with today's date")
     .option('--remove', 'take off the news whose number is given in place of the text')
     .action(run(news))
-  withCoordinator(addCommand(command, 'picture [file]', 'show a PNG, JPEG or WebP'))
+  command('picture [file]', 'show a PNG, JPEG or WebP')
     .option('--title <text>', 'its caption')
     .option('--remove', 'take it off the page')
     .action(run(editFile('picture')))
-  withCoordinator(addCommand(command, 'download [file]', 'offer Linux volunteers what "nightshift bundle" has made'))
+  command('download [file]', 'offer Linux volunteers what "nightshift bundle" has made')
     .option('--url <url>', 'where you host that file; default: the coordinator serves it')
     .option('--remove', 'take it off the page')
     .action(run(editFile('download')))
-  withCoordinator(addCommand(command, 'hide <name>', 'leave a contributor or a team out of the rankings'))
+  command('hide <name>', 'leave a contributor or a team out of the rankings')
     .option('--remove', 'rank the name again')
     .option('--erase', 'delete the name from the database instead; earnings stay')
     .action(run(editList('hidden')))
-  withCoordinator(addCommand(command, 'allow <ip>', 'let a classroom lend from behind one address'))
+  command('allow <ip>', 'let a classroom lend from behind one address')
     .option('--remove', 'give the address the usual limits')
     .action(run(editList('allowed')))
 }

@@ -4,7 +4,7 @@ import type { Nightshift } from '../../sdk/client/nightshift.ts'
 import type { SecretView } from '../../api/routes/accounts.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { SECRET_TYPES } from '../../service/secrets.ts'
-import { addCommand, repeatable, type Run, parseDurationOption, withCoordinator } from '../options.ts'
+import { coordinatorCommands, parseDurationOption, repeatable, type Run } from '../options.ts'
 import { pairOf } from '../../sdk/jobs/params.ts'
 import { type CommandOptions, printResult, printRows } from '../output.ts'
 import { timeText } from '../../util/format.ts'
@@ -15,7 +15,7 @@ import { TERMINAL } from '../terminal.ts'
 const TYPED_KEYS = ['accessKey', 'secretKeyFile', 'sessionTokenFile']
 
 export function define(secret: Command, run: Run): void {
-  const command = (spec: string, description: string): Command => withCoordinator(addCommand(secret, spec, description))
+  const command = coordinatorCommands(secret)
   const type = (): Option => new Option('--type <type>', 'storage provider').choices(SECRET_TYPES)
   command('set <id>', 'store credentials for a data source; reads the secret key from a prompt or stdin')
     .addOption(type().default('aws'))

@@ -2,13 +2,13 @@ import { type Command, InvalidArgumentError, Option } from 'commander'
 import { findCoordinator } from '../../sdk/client/connect.ts'
 import type { UserView } from '../../api/routes/accounts.ts'
 import { BYC_PATTERN } from '../../model/bytechip.ts'
-import { addCommand, type Run, withCoordinator } from '../options.ts'
+import { coordinatorCommands, type Run } from '../options.ts'
 import { type CommandOptions, printResult, printRows } from '../output.ts'
 import { roundedAmount, timeText } from '../../util/format.ts'
 import { TERMINAL } from '../terminal.ts'
 
 export function define(user: Command, run: Run): void {
-  const command = (spec: string, description: string): Command => withCoordinator(addCommand(user, spec, description))
+  const command = coordinatorCommands(user)
   const role = (): Option => new Option('--role <role>', 'user role').choices(['member', 'admin'])
   command('add <id>', 'add a user; create their key with "nightshift key create NAME --user ID"')
     .option('--name <text>', 'display name')

@@ -1,12 +1,11 @@
 import type { Command } from 'commander'
 import { findCoordinator } from '../../sdk/client/connect.ts'
 import type { WebhookView } from '../../api/routes/webhooks.ts'
-import { addCommand, repeatable, type Run, withCoordinator } from '../options.ts'
+import { coordinatorCommands, repeatable, type Run } from '../options.ts'
 import { type CommandOptions, printResult, printRows, say } from '../output.ts'
 
 export function define(webhook: Command, run: Run): void {
-  const command = (spec: string, description: string): Command =>
-    withCoordinator(addCommand(webhook, spec, description))
+  const command = coordinatorCommands(webhook)
   command('add <url>', 'send job events to a URL; the signing secret is shown only once')
     .option(
       '--event <name>',

@@ -1,6 +1,6 @@
 import type { BlockDirectory } from '../../data/blocks/block-directory.ts'
 import { chunkFiles } from '../../data/blocks/task-files.ts'
-import { packageWarnings, readBlockWithPackages } from '../../data/blocks/python-packages.ts'
+import { packageWarnings } from '../../data/blocks/python-packages.ts'
 import { appMemoryMiB } from '../../coordinator/scheduling/task.ts'
 import { counted } from '../../model/labels.ts'
 import { importedImagesIfAvailable } from '../../sdk/imported-images.ts'
@@ -11,10 +11,11 @@ import { TERMINAL } from '../terminal.ts'
 import { notDeterministic, runRepeatedly } from '../../sdk/local/determinism.ts'
 import { openBlockSandbox } from '../../sdk/local/block-sandbox.ts'
 import { parseParams } from '../../sdk/jobs/params.ts'
-import { approveBuild, requireApproval } from '../../sdk/approval/approve.ts'
+import { requireApproval } from '../../sdk/approval/approve.ts'
 import { blockCapabilities } from '../../sdk/approval/capabilities.ts'
 import { type TestSource, openTestInput, type TestInput } from '../../sdk/local/test-input.ts'
 import { machineVariants } from '../../sdk/local/machine-variants.ts'
+import { readBlockDir } from '../../sdk/jobs/block-name.ts'
 
 export interface TestCommand extends TestSource {
   readonly param?: readonly string[]
@@ -34,12 +35,7 @@ const TIMEOUT_MS = 300_000
 
 /** `nightshift app test`: runs a block in the sandbox that workers use, and shows its logs and files. */
 export async function testBlock(dir: string, command: TestCommand): Promise<number> {
-  const blockDir = await readBlockWithPackages(
-    dir,
-    undefined,
-    say,
-    async real => await approveBuild(TERMINAL, real, 'packages')
-  )
+  const blockDir = await readBlockDir(TERMINAL, dir)
   await requireApproval(TERMINAL, blockDir.dir, blockCapabilities(blockDir.block))
   const signal = untilInterrupted()
   const given = await openTestInput(TERMINAL, blockDir, command, signal)
@@ -87,11 +83,8 @@ async function testOn(
     if (outcome.ok && manifest.type === 'partitioner') chunkFiles(files)
     const error = failure ?? (problems.length === 0 ? undefined : notDeterministic(manifest, problems, command.repeat))
     const warnings = packageWarnings(blockDir.block)
-    const usage = {
-      wallMs: Math.round(outcome.usage.wallMs),
-      cpuMs: Math.round(outcome.usage.cpuMs),
-      peakMemoryBytes: outcome.usage.peakMemoryBytes
-    }
+    const { wallMs, cpuMs, peakMemoryBytes } = outcome.usage
+    const usage = { wallMs: Math.round(wallMs), cpuMs: Math.round(cpuMs), peakMemoryBytes }
     if (command.output === 'json')
       printJson({
         ok: error === undefined,

@@ -4,7 +4,6 @@ import { Argument, type Command, Option } from 'commander'
 import { findCoordinator, ifCoordinatorRunning, noteRemoteCoordinator } from '../../sdk/client/connect.ts'
 import { type BlockDirectory, readBlock } from '../../data/blocks/block-directory.ts'
 import { scaffoldBlock } from '../../data/blocks/scaffold.ts'
-import { readBlockWithPackages } from '../../data/blocks/python-packages.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
 import type { BlockKind, EngineData, EnginePart, Platform } from '../../model/block.ts'
 import { requirementWarnings } from '../../model/device-requirements.ts'
@@ -12,24 +11,25 @@ import { NightshiftError } from '../../model/errors.ts'
 import { counted } from '../../model/labels.ts'
 import { deadline } from '../../util/deadline.ts'
 import { readUserTextFile } from '../../fs/read-text.ts'
-import { refersToBlockDir } from '../../sdk/jobs/block-name.ts'
+import { readBlockDir, refersToBlockDir } from '../../sdk/jobs/block-name.ts'
 import {
   addCommand,
   ALLOW_PROCESS_ISOLATION,
+  coordinatorCommands,
+  integerInRange,
   parseNonNegativeNumber,
   repeatable,
   type Run,
-  integerInRange,
   withCoordinator
 } from '../options.ts'
-import { type CommandOptions, printResult, printRows, say } from '../output.ts'
+import { type CommandOptions, type OutCommand, printResult, printRows, say } from '../output.ts'
 import { pullBlock } from '../../sdk/pull-block.ts'
 import { untilInterrupted } from '../wait-controller.ts'
 import { promptChoice } from '../prompt.ts'
 import { TERMINAL } from '../terminal.ts'
 import type { TestCommand } from './app-test.ts'
 import { recordApproval } from '../../sdk/approval/store.ts'
-import { approveBuild, requireApproval } from '../../sdk/approval/approve.ts'
+import { requireApproval } from '../../sdk/approval/approve.ts'
 import { blockCapabilities } from '../../sdk/approval/capabilities.ts'
 import type { PushOptions } from '../../sdk/push-block.ts'
 import { describeChecker } from '../../model/checker-config.ts'
@@ -38,37 +38,31 @@ import { describeChecker } from '../../model/checker-config.ts'
 type Noun = 'app' | 'engine'
 
 const ENGINE_TYPES = ['partitioner', 'assembler'] as const
+const PARTS: readonly EnginePart[] = ['tables', 'images', 'languages']
 
 /** Defines the commands of `app` or `engine`; most are the same. */
 export function define(group: Command, run: Run): void {
   const noun = group.name() as Noun
   const isApp = noun === 'app'
+  const forNoun = (action: (noun: Noun, ...args: never[]) => Promise<void>) => run(action.bind(undefined, noun))
   const create = addCommand(group, 'new <dir>', `scaffold a runnable ${isApp ? 'app' : 'engine'}`)
     .addOption(
       new Option('--platform <platform>', 'execution platform')
         .choices(['python-wasm', 'docker', 'host'])
         .default('python-wasm')
     )
-    .action(run(async (dir: string, command: NewCommand) => createBlock(noun, dir, command)))
+    .action(forNoun(createBlock))
   if (isApp)
     create
       .option('--like <example>', 'start from an example; see "nightshift example list"')
       .option('--requirements <file>', 'Python requirements to build into a container image')
   else {
     addCommand(group, 'install', 'install optional dependencies of the built-in engines')
-      .addArgument(
-        new Argument('<part>', 'tables: DuckDB; images: sharp; languages: Whisper').choices([
-          'tables',
-          'images',
-          'languages'
-        ])
-      )
-      .action(run(async (part: EnginePart, command: CommandOptions) => install(part, command)))
+      .addArgument(new Argument('<part>', 'tables: DuckDB; images: sharp; languages: Whisper').choices(PARTS))
+      .action(run(install))
     create.addOption(new Option('--type <type>', 'engine type; default: prompt').choices(ENGINE_TYPES))
   }
-  addCommand(group, 'validate <dir>', 'validate a directory without running it').action(
-    run(async (dir: string, command: CommandOptions) => validate(noun, dir, command))
-  )
+  addCommand(group, 'validate <dir>', 'validate a directory without running it').action(forNoun(validate))
   const tested = isApp ? 'test <dir>' : 'test <dir|name>'
   const test = withCoordinator(addCommand(group, tested, 'run it locally in the sandbox and show logs and results'))
     .option(
@@ -91,20 +85,18 @@ export function define(group: Command, run: Run): void {
         : (await import('./app-test.ts')).testBlock(dir, command)
     )
   )
-  const command = (spec: string, description: string): Command => withCoordinator(addCommand(group, spec, description))
+  const command = coordinatorCommands(group)
   const pushed = command('push <dir>', 'register it under name@version')
     .option('--force', 'overwrite an existing version')
     .option('--hidden', 'also send hidden files to untrusted workers')
-    .action(run(async (dir: string, given: CommandOptions & PushOptions) => push(noun, dir, given)))
+    .action(forNoun(push))
   if (isApp) pushed.option('--no-self-test', 'skip the determinism check (three runs of its example)')
-  command('list', `list available ${noun}s`).action(run(async (given: CommandOptions) => list(noun, given)))
-  command('get <tag>', 'show details').action(run(async (tag: string, given: CommandOptions) => get(noun, tag, given)))
-  command('status <tag>', 'show whether it is active').action(
-    run(async (tag: string, given: CommandOptions) => showStatus(noun, tag, given))
-  )
+  command('list', `list available ${noun}s`).action(forNoun(list))
+  command('get <tag>', 'show details').action(forNoun(get))
+  command('status <tag>', 'show whether it is active').action(forNoun(showStatus))
   command('pull <tag>', 'download it into a new directory')
     .option('--out <dir>', 'default: its name')
-    .action(run(async (tag: string, given: PullCommand) => pull(noun, tag, given)))
+    .action(forNoun(pull))
   for (const [verb, description, change, outcome] of CHANGES)
     command(`${verb} <tag>`, description).action(
       run(async (name: string, { data, output }: CommandOptions) => {
@@ -114,9 +106,7 @@ export function define(group: Command, run: Run): void {
         printResult(output, { tag, ...change }, `${tag} ${outcome}`)
       })
     )
-  command('delete <tag>', 'delete it; running jobs are unaffected').action(
-    run(async (tag: string, given: CommandOptions) => remove(noun, tag, given))
-  )
+  command('delete <tag>', 'delete it; running jobs are unaffected').action(forNoun(remove))
 }
 
 /** State changes of a registered block, with their confirmation messages. */
@@ -160,7 +150,6 @@ async function createBlock(noun: Noun, dir: string, command: NewCommand): Promis
   )
 }
 
-/** Timeout for installing packages. */
 const INSTALL_TIMEOUT_MS = 15 * 60_000
 
 async function install(part: EnginePart, command: CommandOptions): Promise<void> {
@@ -201,12 +190,7 @@ async function validate(noun: Noun, dir: string, command: CommandOptions): Promi
 }
 
 async function readDirectory(noun: Noun, dir: string): Promise<BlockDirectory> {
-  const blockDir = await readBlockWithPackages(
-    dir,
-    undefined,
-    say,
-    async real => await approveBuild(TERMINAL, real, 'packages')
-  )
+  const blockDir = await readBlockDir(TERMINAL, dir)
   const { type } = blockDir.block.manifest
   if (nounOf(type) !== noun)
     throw new NightshiftError('NS_E_BLOCK_INVALID', `${dir} is of type "${type}"`, {
@@ -242,7 +226,7 @@ async function list(noun: Noun, command: CommandOptions): Promise<void> {
       tag: row => row.tag,
       kind: row => row.kind,
       platform: row => row.platform,
-      state: row => stateOf(row),
+      state: stateOf,
       description: row => row.description.slice(0, 80)
     })
     return
@@ -263,10 +247,7 @@ async function list(noun: Noun, command: CommandOptions): Promise<void> {
       findCoordinator(command.data).then(async ({ blocks }) => await blocks.list('engines'))
     )) ?? []
   const rows = [...engines, ...own.map(block => ({ ...block, data: 'pushed' as const }))]
-  rows.sort(
-    (a, b) =>
-      DATA_ORDER.indexOf(a.data) - DATA_ORDER.indexOf(b.data) || (a.kind < b.kind ? 1 : a.kind > b.kind ? -1 : 0)
-  )
+  rows.sort((a, b) => DATA_ORDER.indexOf(a.data) - DATA_ORDER.indexOf(b.data) || b.kind.localeCompare(a.kind))
   printRows(command.output, 'engines', rows, {
     for: row => row.data,
     kind: row => row.kind,
@@ -312,11 +293,7 @@ async function showStatus(noun: Noun, tag: string, { data, output }: CommandOpti
   printResult(output, { tag, status }, `${tag} is ${status}`)
 }
 
-interface PullCommand extends CommandOptions {
-  readonly out?: string
-}
-
-async function pull(noun: Noun, tag: string, { data, output, out }: PullCommand): Promise<void> {
+async function pull(noun: Noun, tag: string, { data, output, out }: OutCommand): Promise<void> {
   const signal = untilInterrupted()
   const client = (await findCoordinator(data)).within(signal)
   const pulled = await pullBlock(client, tag, { noun, out, frontend: TERMINAL, signal })

@@ -1,4 +1,4 @@
-import { readdir } from 'node:fs/promises'
+import { readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Command } from 'commander'
 import { errorView, NightshiftError } from '../../model/errors.ts'
@@ -12,17 +12,17 @@ import {
   type CommandOptions,
   escapeControls,
   EXIT,
+  type OutCommand,
   print,
   printError,
   printJson,
   printRows,
   say
 } from '../output.ts'
-import { formatDuration } from '../../util/format.ts'
+import { formatBytes, formatDuration } from '../../util/format.ts'
 import { allExamples, type Example, type ExampleCase, findExample, isInstalled } from '../../sdk/examples/catalog.ts'
 import { type CheckedRun, runAndCheck } from './example-run.ts'
 import type { ExampleVerdict } from '../../sdk/examples/check.ts'
-import { showVerdict } from './verdict.ts'
 import { fileText } from '../../fs/read-file.ts'
 import { TERMINAL } from '../terminal.ts'
 import { claimDirectory, withExampleCluster } from '../../sdk/examples/run.ts'
@@ -57,9 +57,8 @@ async function list(command: CommandOptions): Promise<void> {
   if (command.output !== 'json') print('\nnightshift example run NAME')
 }
 
-interface RunCommand extends CommandOptions {
+interface RunCommand extends OutCommand {
   readonly input?: string
-  readonly out?: string
 }
 
 /** Exits with 0 only if the result passes its checks, or the run succeeded on user input. */
@@ -192,4 +191,17 @@ function enginesOf({ partitioner, assembler, param }: ExampleCase): string {
   const params = param.filter(text => /^(partitioner|assembler)\./.test(text))
   const options = params.map(text => ` --param ${quoted(text)}`)
   return ` --partitioner ${partitioner} --assembler ${assembler}${options.join('')}`
+}
+
+async function showVerdict({ checks, table = [], text, files = [] }: ExampleVerdict, out: string): Promise<void> {
+  const columns = Object.keys(table[0] ?? {}).map(
+    name => [name, (row: (typeof table)[number]) => String(row[name] ?? '')] as const
+  )
+  if (table.length > 0) printRows('table', 'rows', table, Object.fromEntries(columns))
+  if (text !== undefined) print(text)
+  for (const { path, about } of files) {
+    const size = (await stat(join(out, path)).catch(() => undefined))?.size ?? 0
+    print(`${join(out, path)}  ${formatBytes(size)}, ${about}`)
+  }
+  for (const { what, holds } of checks) print(`  ${holds ? colours.green('ok') : colours.red('WRONG')}  ${what}`)
 }

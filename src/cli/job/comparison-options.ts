@@ -3,6 +3,7 @@ import { type Command, InvalidArgumentError, Option } from 'commander'
 import { type CompareRules, CompareRulesSchema } from '../../model/comparison.ts'
 import { type FlagSetting, JOB_DETERMINISMS } from '../../model/job-settings.ts'
 import { settingOption } from './setting-options.ts'
+import { tryParseJson } from '../../util/json.ts'
 
 /** The settings whose options `withComparisonOptions` adds. */
 export const COMPARISON_OPTIONS: readonly FlagSetting[] = ['check', 'tolerance', 'compare', 'determinism', 'distrust']
@@ -31,7 +32,8 @@ export function withComparisonOptions(command: Command, determinisms: readonly s
 }
 
 function withRules(text: string, before: CompareRules = {}): CompareRules {
-  const rules = parseJson(text)
+  const rules = tryParseJson(text)
+  if (rules === undefined) throw new InvalidArgumentError(`It is not JSON. ${EXAMPLE}`)
   const error = Value.Errors(CompareRulesSchema, rules).First()
   if (error !== undefined)
     throw new InvalidArgumentError(`${error.path.replaceAll('~1', '/').slice(1)} ${error.message}. ${EXAMPLE}`.trim())
@@ -40,14 +42,6 @@ function withRules(text: string, before: CompareRules = {}): CompareRules {
 }
 
 const EXAMPLE = `Write it like '{"*.csv": {"relative": 1e-9}, "*.log": {"ignore": true}}'.`
-
-function parseJson(text: string): unknown {
-  try {
-    return JSON.parse(text)
-  } catch {
-    throw new InvalidArgumentError(`It is not JSON. ${EXAMPLE}`)
-  }
-}
 
 function withThroughRule(text: string, before: CompareRules = {}): CompareRules {
   const [, glob, through] = /^([^=]+)=(.+)$/s.exec(text) ?? []

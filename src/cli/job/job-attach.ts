@@ -1,7 +1,6 @@
 // The `job` commands for a `map` job of this machine, and `job attach` for any job.
 import { NightshiftError } from '../../model/errors.ts'
 import type { LogLine } from '../../coordinator/io/job-logs.ts'
-import { findCoordinator } from '../../sdk/client/connect.ts'
 import { followLogs } from '../../sdk/client/follow.ts'
 import { JobDirectory } from '../../commands/client/jobs/job-directory.ts'
 import { RecordingReader } from '../../commands/client/jobs/recording.ts'
@@ -13,7 +12,7 @@ import { type Progress, ProgressDisplay } from '../map/progress.ts'
 import { escapeControls, EXIT, printResult, say } from '../output.ts'
 import { WaitController } from '../wait-controller.ts'
 import { JobProgress } from './job-progress.ts'
-import { type WaitCommand, waitForJob, waitForResult } from './job-wait.ts'
+import { type AwaitedJob, type WaitCommand, waitForJob } from './job-wait.ts'
 import { endedMapJob, findMapJob, hasRecording } from './map-jobs.ts'
 
 const NEWLINE = 0x0a
@@ -22,7 +21,7 @@ const NEWLINE = 0x0a
 export async function attachToJob(id: string | undefined, command: WaitCommand): Promise<number> {
   const local = id === undefined ? latestJob() : JobDirectory.find(id)
   if (local !== undefined && hasRecording(local)) return await followMapJob(local, command, true)
-  return await followCoordinatorJob(local?.id ?? id ?? '', command)
+  return await waitForJob(local?.id ?? id ?? '', command, attachToLogs)
 }
 
 function latestJob(): JobDirectory {
@@ -117,26 +116,20 @@ function outputPrinter({ record }: JobDirectory): (stream: StreamName, data: Uin
 }
 
 /** Follows the task logs of a job that has no recording here. */
-async function followCoordinatorJob(id: string, command: WaitCommand): Promise<number> {
-  const leaving = new WaitController(command.timeout)
-  try {
-    const client = await findCoordinator(command.data)
-    const job = await client.jobs.get(id)
-    const progress = new JobProgress()
-    const following = { connect: client.reconnect, signal: leaving.signal }
-    const printLogs = async (): Promise<void> => {
-      for await (const line of followLogs<LogLine>(`/v1/computing/jobs/${job.id}/logs?follow=true`, following)) {
-        const name = line.stream === 'stderr' ? 'stderr' : 'stdout'
-        progress.clear()
-        await writeOutput(name, process[name].isTTY ? escapeControls(line.text) : line.text)
-      }
+function attachToLogs({ job, connect, leaving: { signal } }: AwaitedJob): AwaitedJob['attached'] {
+  const progress = new JobProgress()
+  const printLogs = async (): Promise<void> => {
+    for await (const line of followLogs<LogLine>(`/v1/computing/jobs/${job.id}/logs?follow=true`, {
+      connect,
+      signal
+    })) {
+      const name = line.stream === 'stderr' ? 'stderr' : 'stdout'
+      progress.clear()
+      await writeOutput(name, process[name].isTTY ? escapeControls(line.text) : line.text)
     }
-    const logs = printLogs()
-    // It is awaited with the job's end.
-    logs.catch(() => undefined)
-    const waiting = { job, connect: client.reconnect, command, leaving, isLocal: false }
-    return await waitForResult({ ...waiting, attached: { progress, logs } })
-  } finally {
-    leaving.close()
   }
+  const logs = printLogs()
+  // It is awaited with the job's end.
+  logs.catch(() => undefined)
+  return { progress, logs }
 }

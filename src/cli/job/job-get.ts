@@ -4,7 +4,7 @@ import type { Nightshift } from '../../sdk/client/nightshift.ts'
 import type { ChunkView } from '../../coordinator/access/chunks.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { counted } from '../../model/labels.ts'
-import { type CommandOptions, EXIT, printResult, say } from '../output.ts'
+import { EXIT, type OutCommand, printResult, say } from '../output.ts'
 import { formatBytes, formatTime } from '../../util/format.ts'
 import { TERMINAL } from '../terminal.ts'
 import { requireUnchanged, saveFiles } from '../../sdk/results/result-directory.ts'
@@ -12,8 +12,7 @@ import { subdirectory, saveLogs, saveInput, defaultChunkDir, saveJob } from '../
 import { rangesText } from '../../model/partial-result.ts'
 import { tuneHeapGrowth } from '../../util/v8-flags.ts'
 
-interface GetCommand extends CommandOptions {
-  readonly out?: string
+interface GetCommand extends OutCommand {
   readonly chunk?: number
   readonly input?: boolean
   readonly partial?: boolean

@@ -11,11 +11,11 @@ import { commandMode } from '../../commands/client/run.ts'
 import { type Step, StepRunner, StepSchema } from '../../commands/client/steps.ts'
 import { withCommandCluster } from '../../sdk/command-target.ts'
 import type { CommandOutcome } from '../../commands/client/types.ts'
-import { orUndefined } from '../../util/fallible.ts'
 import { watchOutput } from '../map/execute.ts'
 import { writeOutput } from '../map/printing.ts'
 import { EXIT, printError } from '../output.ts'
 import { TERMINAL } from '../terminal.ts'
+import { tryParseJson } from '../../util/json.ts'
 
 type StepMessage =
   /** base64 `data` that a step has printed; all of it comes just before the step's end */
@@ -73,7 +73,7 @@ async function serve(
 }
 
 function parseStep(line: string): Step {
-  const step = orUndefined((): unknown => JSON.parse(line))
+  const step = tryParseJson(line)
   if (Value.Check(StepSchema, step)) return step
   const { path = '', message = '' } = Value.Errors(StepSchema, step).First() ?? {}
   throw new NightshiftError('NS_E_USAGE', `a step is not valid at "${path}": ${message}`, {

@@ -2,7 +2,7 @@ import { findCoordinator } from '../../sdk/client/connect.ts'
 import type { JobView } from '../../model/job.ts'
 import { counted } from '../../model/labels.ts'
 import { coordinatorOfflineText } from '../connection.ts'
-import { type CommandOptions, EXIT, print, printJson, say } from '../output.ts'
+import { EXIT, type OutCommand, print, printJson, say } from '../output.ts'
 import { roundedAmount } from '../../util/format.ts'
 import { WaitController } from '../wait-controller.ts'
 import { JobProgress } from './job-progress.ts'
@@ -19,8 +19,7 @@ import { KeepAwake } from '../../node/keep-awake.ts'
 import { tuneHeapGrowth } from '../../util/v8-flags.ts'
 import { WarningFilter } from '../../sdk/client/warning-filter.ts'
 
-export interface WaitCommand extends CommandOptions {
-  readonly out?: string
+export interface WaitCommand extends OutCommand {
   /** address to which the coordinator copies the output */
   readonly sentTo?: string
   /** overall timeout in seconds */
@@ -40,12 +39,17 @@ export interface AwaitedJob extends JobInProgress {
 }
 
 /** `nightshift job wait`: reattaches to a job. With `--out`, downloads its result like `job run`. */
-export async function waitForJob(id: string, command: WaitCommand): Promise<number> {
+export async function waitForJob(
+  id: string,
+  command: WaitCommand,
+  attach?: (waiting: AwaitedJob) => AwaitedJob['attached']
+): Promise<number> {
   const leaving = new WaitController(command.timeout)
   try {
     const client = await findCoordinator(command.data)
     const job = await client.jobs.get(id)
-    return await waitForResult({ job, connect: client.reconnect, command, leaving, isLocal: false })
+    const waiting = { job, connect: client.reconnect, command, leaving, isLocal: false }
+    return await waitForResult({ ...waiting, attached: attach?.(waiting) })
   } finally {
     leaving.close()
   }
@@ -53,12 +57,8 @@ export async function waitForJob(id: string, command: WaitCommand): Promise<numb
 
 /** Waits until the job has ended and fetches its result. Only a job with a result gives exit code 0. */
 export async function waitForResult(waiting: AwaitedJob): Promise<number> {
-  const awake = new KeepAwake('Waiting for the results of a job')
-  return await followToEnd(waiting).finally(() => awake.close())
-}
-
-async function followToEnd(waiting: AwaitedJob): Promise<number> {
   const { leaving } = waiting
+  const awake = new KeepAwake('Waiting for the results of a job')
   try {
     await follow(waiting)
     await waiting.attached?.logs
@@ -67,6 +67,8 @@ async function followToEnd(waiting: AwaitedJob): Promise<number> {
   } catch (error) {
     if (!leaving.signal.aborted) throw error
     return reportDetached(waiting)
+  } finally {
+    awake.close()
   }
 }
 

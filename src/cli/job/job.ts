@@ -8,15 +8,14 @@ import { ABORT_AFTER, type JobView } from '../../model/job.ts'
 import { queryOf, noteCoordinatorOffline } from '../connection.ts'
 import { findCoordinator } from '../../sdk/client/connect.ts'
 import {
-  addCommand,
-  parseNonNegativeInt,
+  coordinatorCommands,
+  integerInRange,
   lazyAction,
   numberIn,
+  parseDurationOption,
+  parseNonNegativeInt,
   repeatable,
   type Run,
-  parseDurationOption,
-  integerInRange,
-  withCoordinator,
   withOutput
 } from '../options.ts'
 import { colours, type CommandOptions, escapeControls, print, printJson, printRows, say } from '../output.ts'
@@ -39,7 +38,7 @@ import { progressText } from '../../model/open-job.ts'
 const SECONDS = numberIn(0, 2_147_483)
 
 export function define(job: Command, run: Run): void {
-  const command = (spec: string, description: string): Command => withCoordinator(addCommand(job, spec, description))
+  const command = coordinatorCommands(job)
   // copied before the program removes relative entries from its own PATH
   const env = { ...process.env }
   withReuse(withJobOptions(command('run', 'run a job and wait for its result')))
@@ -149,9 +148,8 @@ export function define(job: Command, run: Run): void {
 }
 
 async function list(command: CommandOptions & { readonly limit: number; readonly size?: boolean }): Promise<void> {
-  const jobs = await (
-    await findCoordinator(command.data)
-  ).jobs.list({ limit: command.limit, sizes: command.size === true })
+  const client = await findCoordinator(command.data)
+  const jobs = await client.jobs.list({ limit: command.limit, sizes: command.size === true })
   printRows(command.output, 'jobs', jobs, {
     id: job => job.id,
     ...(jobs.some(({ user }) => user !== jobs[0]?.user) ? { user: (job: JobView) => job.user } : {}),
@@ -207,12 +205,7 @@ async function describe(id: string, command: CommandOptions): Promise<void> {
     ...job.warnings.map(text => ['warning', text] as const),
     ...(job.lost ?? []).map(entry => ['recomputed', lostTimeText(entry)] as const),
     ['cost', `${roundedAmount(job.cost)} of at most ${roundedAmount(job.budget)} BYC`],
-    [
-      'receipt',
-      receipt === undefined
-        ? undefined
-        : `${receipt.sha256}, ${formatBytes(receipt.size)}; nightshift job get ${job.id}`
-    ],
+    ['receipt', receipt && `${receipt.sha256}, ${formatBytes(receipt.size)}; nightshift job get ${job.id}`],
     ...(job.history ?? []).map(entry => ['history', `${formatTime(entry.at)}  ${historyText(entry)}`] as const),
     ['took', formatDuration((job.endedAt ?? Date.now()) - job.createdAt)],
     ['kept until', job.removedAt === undefined ? undefined : formatTime(job.removedAt)],
@@ -243,12 +236,12 @@ function differencesText({ disputes, strikes, verification: { checks } }: JobVie
   return parts.length === 0 ? undefined : parts.join('; ')
 }
 
-/** Confidence is 100% minus the mean probability that a verified result is wrong. */
 function disputeText({ chunk, machines, first, largest }: Dispute): string {
   const [earliest, worst] = [describeDifference(first), describeDifference(largest)]
   return `chunk ${chunk}, ${machines.join(' and ')}: ${worst}${earliest === worst ? '' : `; first at ${earliest}`}`
 }
 
+/** Confidence is 100% minus the mean probability that a verified result is wrong. */
 function confidenceOf({ replicas, verification: { confidence, achieved, trust, plausibleOnly } }: JobView): string {
   if (plausibleOnly === true) return `none: results are only plausible, trust ${trust}`
   const asked = replicas === undefined ? `${confidence} % asked for` : `${replicas} must agree`

@@ -2,7 +2,14 @@ import type { Command } from 'commander'
 import { findCoordinator, noteRemoteCoordinator } from '../../sdk/client/connect.ts'
 import type { CouponView } from '../../api/routes/wallet.ts'
 import { readSecret } from '../user-input.ts'
-import { addCommand, numberIn, type Run, parseDurationOption, withCoordinator } from '../options.ts'
+import {
+  addCommand,
+  coordinatorCommands,
+  numberIn,
+  parseDurationOption,
+  type Run,
+  withCoordinator
+} from '../options.ts'
 import { type CommandOptions, printResult, printRows } from '../output.ts'
 import { timeText } from '../../util/format.ts'
 import { TERMINAL } from '../terminal.ts'
@@ -10,7 +17,7 @@ import { TERMINAL } from '../terminal.ts'
 /** Defines `wallet coupon` and `wallet rate`. */
 export function defineCoupons(wallet: Command, run: Run): void {
   const group = wallet.command('coupon').description('create and redeem ByteChip coupons')
-  const command = (spec: string, description: string): Command => withCoordinator(addCommand(group, spec, description))
+  const command = coordinatorCommands(group)
   command('new <amount>', 'create a coupon; its code is shown only once')
     .option('--expires <time>', 'lifetime, like 90d; default: no expiry', parseDurationOption)
     .action(run(create))

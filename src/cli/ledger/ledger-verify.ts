@@ -37,18 +37,12 @@ const DATABASE_TEXT = {
 /** Verifies a node's database, mirror, and ledger or receipts. Exits with 4 on any damage. */
 export async function verifyDirectory(dir: string, format: Format): Promise<number> {
   const { ok, isRepairable, database, mirror, money } = await checkNodeData(dir)
+  const batch = mirror.position.n
   printResult(
     format,
-    {
-      ok,
-      ...money,
-      database,
-      mirror: { batch: mirror.position.n, snapshots: mirror.snapshots, damages: mirror.damages }
-    },
+    { ok, ...money, database, mirror: { batch, snapshots: mirror.snapshots, damages: mirror.damages } },
     `database: ${DATABASE_TEXT[database.state]}${database.state === 'damaged' ? `: ${database.why}` : ''}`,
-    'mirror: ' +
-      '  ' +
-      integrityText(mirror.damages, `${counted(mirror.snapshots, 'snapshot')}, up to batch ${mirror.position.n}`),
+    `mirror:   ${integrityText(mirror.damages, `${counted(mirror.snapshots, 'snapshot')}, up to batch ${batch}`)}`,
     ...('receipts' in money ? [receiptsLine(money)] : ledgerLines(money))
   )
   if (format !== 'json') {

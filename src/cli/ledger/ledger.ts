@@ -8,14 +8,14 @@ import { counted, shortPeer } from '../../model/labels.ts'
 import { dataDirectory } from '../../util/paths.ts'
 import { saveToUserPath } from '../../fs/replace-file.ts'
 import { localCoordinatorDirs, findCoordinator } from '../../sdk/client/connect.ts'
-import { addCommand, type Run, withCoordinator } from '../options.ts'
-import { type CommandOptions, EXIT, printResult, saveOrPrint, say } from '../output.ts'
+import { coordinatorCommands, type Run } from '../options.ts'
+import { type CommandOptions, EXIT, type OutCommand, printResult, saveOrPrint, say } from '../output.ts'
 import { verifyFile, verifyDirectory } from './ledger-verify.ts'
 import { confirmed } from '../prompt.ts'
 import { repairNodeData } from '../../node/ledger-repair.ts'
 
 export function define(ledger: Command, run: Run): void {
-  const command = (spec: string, description: string): Command => withCoordinator(addCommand(ledger, spec, description))
+  const command = coordinatorCommands(ledger)
   command('verify [file]', "verify an exported journal or a node's data directory (read-only)")
     .option('--checkpoint <file>', 'checkpoint that the journal must start from or contain')
     .action(run(verify))
@@ -55,7 +55,7 @@ function dirOf(data: string | undefined): string {
   )
 }
 
-async function checkpoint(command: CommandOptions & { readonly out?: string }): Promise<void> {
+async function checkpoint(command: OutCommand): Promise<void> {
   const { out } = command
   const api = await findCoordinator(command.data)
   const taken = await api.post<Checkpoint>('/v1/wallet/checkpoint')

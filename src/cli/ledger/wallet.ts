@@ -12,7 +12,7 @@ import type { CoordinatorAccount } from '../../worker/reports.ts'
 import { saveLogin } from '../access/login.ts'
 import { queryOf } from '../connection.ts'
 import { defineCoupons } from './coupon.ts'
-import { addCommand, parseNonNegativeInt, type Run, integerInRange, withCoordinator } from '../options.ts'
+import { addCommand, coordinatorCommands, integerInRange, parseNonNegativeInt, type Run } from '../options.ts'
 import {
   type Columns,
   type CommandOptions,
@@ -24,20 +24,18 @@ import {
   printRows
 } from '../output.ts'
 import { exactTime, roundedAmount } from '../../util/format.ts'
+import { DAY_MS } from '../../model/units.ts'
+import { ignoreCode } from '../../sdk/client/api-client.ts'
 
 export function define(wallet: Command, run: Run): void {
-  withCoordinator(addCommand(wallet, 'balance', 'show account balances, or earnings on a worker-only machine')).action(
-    run(balance)
-  )
-  withCoordinator(addCommand(wallet, 'topup <amount>', "issue ByteChips to a user's account"))
+  const command = coordinatorCommands(wallet)
+  command('balance', 'show account balances, or earnings on a worker-only machine').action(run(balance))
+  command('topup <amount>', "issue ByteChips to a user's account")
     .option('--user <name>', 'account owner; default: you')
     .action(run(topUp))
-  withCoordinator(
-    addCommand(
-      wallet,
-      'link <worker> [user]',
-      "let a user spend a worker's earnings on this coordinator; omit the user to unlink"
-    )
+  command(
+    'link <worker> [user]',
+    "let a user spend a worker's earnings on this coordinator; omit the user to unlink"
   ).action(run(link))
   addCommand(wallet, 'peers', 'show payments and debts per worker (on a coordinator) or per coordinator (on a worker)')
     .option('--data <dir>', 'data directory of a coordinator or a worker')
@@ -53,7 +51,7 @@ export function define(wallet: Command, run: Run): void {
     'log in with the key that a browser exported, to spend its earnings'
   ).action(run(importKey))
   defineCoupons(wallet, run)
-  withCoordinator(addCommand(wallet, 'transactions', 'list transfers, newest first'))
+  command('transactions', 'list transfers, newest first')
     .option('--account <id>', 'filter by account')
     .option('--limit <n>', 'maximum number of entries', parseNonNegativeInt, 20)
     .action(run(transactions))
@@ -93,14 +91,8 @@ const EXACT: Intl.NumberFormatOptions = { maximumFractionDigits: 9, useGrouping:
 
 /** Administrators see all accounts, others their own. Exits with 4 if the ledger does not balance. */
 async function printAccounts(command: CommandOptions, client: Nightshift): Promise<number> {
-  const wallet = await client
-    .get<{ accounts: ReturnType<LedgerAccess['accounts']>; ledger: ReturnType<LedgerAccess['check']> }>(
-      '/v1/wallet/accounts'
-    )
-    .catch((error: unknown) => {
-      if (error instanceof NightshiftError && error.code === 'NS_E_FORBIDDEN') return undefined
-      throw error
-    })
+  type Accounts = { accounts: ReturnType<LedgerAccess['accounts']>; ledger: ReturnType<LedgerAccess['check']> }
+  const wallet = await client.get<Accounts>('/v1/wallet/accounts').catch(ignoreCode('NS_E_FORBIDDEN'))
   if (wallet === undefined) {
     const own = await client.wallet.balance()
     const where = client.isElsewhere ? ` at ${client.label}` : ''
@@ -215,8 +207,6 @@ async function peers(command: CommandOptions & { readonly worker?: boolean }): P
     printCoordinators(command.output, own.coordinators)
   })
 }
-
-const DAY_MS = 86_400_000
 
 /** Reads the wallet file, so the worker need not be running. */
 async function earnings(command: CommandOptions & { readonly days: number }): Promise<void> {

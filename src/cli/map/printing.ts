@@ -55,7 +55,6 @@ export class Printer {
     process[stream].write(this.#formatter(command.args, stream, isUntrusted)(lines))
   }
 
-  /** Prints what was not shown live. */
   /** For a command that an earlier run has printed. A power cut may have lost what that run saved of it. */
   async noteEarlier(outcome: Outcome): Promise<void> {
     const { results } = this.#options
@@ -63,6 +62,7 @@ export class Printer {
     await this.noteCause(outcome)
   }
 
+  /** Prints what was not shown live. */
   async print(outcome: Outcome): Promise<void> {
     const { command, isUntrusted } = outcome
     const { results, output, lineBuffer, v, verbose } = this.#options

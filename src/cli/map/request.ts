@@ -60,7 +60,7 @@ export async function commandRequestOf(
   })
   const { warnings, isOnline, ...expansion } = first
   for (const warning of warnings) warn(warning)
-  const { image, trust, inPlace, isolated, write, chunk, cores, gpus, priority, budget, overwrite, timeout } = options
+  const { timeout } = options
   return {
     ...expansion,
     commands: withCheckpoints(expansion.commands, expansion.template, options.checkpoint),
@@ -69,25 +69,12 @@ export async function commandRequestOf(
     cwd,
     env,
     jobs,
-    image,
-    trust,
-    inPlace,
-    isolated,
-    write,
-    chunk,
-    cores,
-    gpus,
-    priority,
-    budget,
+    ...pick(options, ['image', 'trust', 'inPlace', 'isolated', 'write', 'overwrite', 'share', 'localhost']),
+    ...pick(options, ['chunk', 'cores', 'gpus', 'priority', 'budget', 'halt', 'okCodes']),
     ...pick(options, VERIFICATION_OPTIONS),
-    overwrite,
-    share: options.share,
-    localhost: options.localhost,
     envNames: options.env?.flatMap(names => names.split(',')),
     network: options.network ?? (isOnline && 'implied'),
-    halt: options.halt,
     tries: options.retries,
-    okCodes: options.okCodes,
     timeoutS: typeof timeout === 'number' ? timeout : undefined,
     timeoutFactor: typeof timeout === 'object' ? timeout.factor : undefined,
     delayS: options.delay,

@@ -7,6 +7,7 @@ import type { ContainerCheck } from '../../runtime/containers/container-check.ts
 import { SAMPLED_LIMITS } from '../../runtime/containers/exposure.ts'
 import { say } from '../output.ts'
 import { containerOptions, type NodeCommand } from './node-command.ts'
+import { orUndefined } from '../../util/fallible.ts'
 
 /** In the worker's data directory; contains a `SavedAnswer`. */
 const ANSWER_FILE = 'containers-of-others'
@@ -57,12 +58,8 @@ function consentOf(answer: string | undefined): ContainerConsent {
 /** False for a background job too: reading the terminal would stop it with SIGTTIN. */
 function isInteractive(): boolean {
   if (!process.stdin.isTTY || !process.stderr.isTTY) return false
-  try {
-    const [own, foreground] = processGroups()
-    return own === foreground
-  } catch {
-    return false
-  }
+  const groups = orUndefined(processGroups)
+  return groups !== undefined && groups[0] === groups[1]
 }
 
 /** The group of this process, and the foreground group of its terminal. */

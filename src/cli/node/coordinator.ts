@@ -17,6 +17,7 @@ import { readSecret } from '../user-input.ts'
 import { CertificateFiles } from '../../api/certificate-files.ts'
 import { rotateLog } from '../../node/log-rotation.ts'
 import { type LabOptions, readLabOptions } from './lab-options.ts'
+import { pick } from '../../util/pick.ts'
 
 const KEEP_JOBS_DAYS = 30
 
@@ -105,12 +106,9 @@ async function runCoordinator(given: CoordinatorCommand): Promise<void> {
     dataDir,
     ...remoteApi,
     checkCertificate: tls instanceof CertificateFiles ? () => tls.check() : undefined,
-    apiPort: command.apiPort,
-    openingBalance: command.openingBalance,
+    ...pick(command, ['apiPort', 'openingBalance', 'ownCluster', 'autoTopup']),
     trusted: command.trust ?? [],
     own: command.own ?? [],
-    ownCluster: command.ownCluster,
-    autoTopup: command.autoTopup,
     keepJobsDays: command.keepJobs ?? KEEP_JOBS_DAYS,
     keepResultsGiB: command.keepResults,
     adoptReceipts: command.adoptReceipts === true,

@@ -3,11 +3,13 @@ import { lendingTerms, readLending } from '../../node/lending.ts'
 import type { WorkerOptions } from '../../node/worker-options.ts'
 import type { WorkerStatus } from '../../worker/reports.ts'
 import type { NodeCommand } from './node-command.ts'
+import type { OwnCluster } from '../../node/own-cluster.ts'
 
-interface LendingCommand extends NodeCommand {
+export interface LendingCommand extends NodeCommand {
   readonly name?: string
   readonly publicNames?: WorkerOptions['publicNames']
-  readonly ownCluster?: unknown
+  readonly ownCluster?: OwnCluster
+  /** not a flag: the coordinators that `lend` has stored */
   readonly lentTo?: WorkerOptions['lentTo']
 }
 

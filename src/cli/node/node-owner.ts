@@ -23,7 +23,7 @@ export function defineOwnerCommands(node: Command, run: Run): void {
     .argument('[time]', 'duration, like 2h; default: until resumed', parseDurationOption)
     .option('--release', 'kill running tasks to free their memory; their chunks are reassigned')
     .action(
-      run(async (forMs: number | undefined, given: PauseCommand) =>
+      run(async (forMs: number | undefined, given: CommandOptions & { readonly release?: boolean }) =>
         sendOwnerCommand(given, 'pause', { release: given.release === true, forMs })
       )
     )
@@ -43,10 +43,6 @@ export function defineOwnerCommands(node: Command, run: Run): void {
   coordinators('trust <peer-id>', 'allowlist a coordinator; the worker then serves only allowlisted ones').action(
     run(trust)
   )
-}
-
-interface PauseCommand extends CommandOptions {
-  readonly release?: boolean
 }
 
 async function sendOwnerCommand({ data, output }: CommandOptions, order: string, body?: object): Promise<void> {

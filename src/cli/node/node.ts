@@ -7,32 +7,33 @@ import { counted, shortPeer } from '../../model/labels.ts'
 import { verifySignature } from '../../protocol/signing.ts'
 import { checkEvidence, type Evidence, readEvidence } from '../../verification/evidence.ts'
 import { readUserTextFile } from '../../fs/read-text.ts'
-import { addCommand, type Run, withCoordinator } from '../options.ts'
+import { addCommand, coordinatorCommands, type Run } from '../options.ts'
 import { type Columns, type CommandOptions, EXIT, type Format, printResult, printRows, say } from '../output.ts'
 import { formatBytes, formatDuration, formatTime, reasonText, roundedAmount } from '../../util/format.ts'
 import { defineOwnerCommands } from './node-owner.ts'
 import { describeRestriction } from '../../model/restriction.ts'
 import { versionText } from '../../model/versions.ts'
 import { type SharedAddress, sharedAddressRemedy, sharedAddressText } from '../../model/shared-address.ts'
+import { isObject, tryParseJson } from '../../util/json.ts'
+import type { Nightshift } from '../../sdk/client/nightshift.ts'
 
 export function define(node: Command, run: Run): void {
-  withCoordinator(addCommand(node, 'list', 'list workers with their state and load'))
+  const command = coordinatorCommands(node)
+  command('list', 'list workers with their state and load')
     .option('--show <columns>', 'comma-separated column sets: capacity, offers, reputation', columnSets)
     .action(run(list))
-  withCoordinator(addCommand(node, 'describe <peer>', "show a worker's details, strikes and evidence")).action(
-    run(describe)
-  )
-  withCoordinator(addCommand(node, 'own <peer>', 'mark a worker as your own: trusted and unbilled'))
+  command('describe <peer>', "show a worker's details, strikes and evidence").action(run(describe))
+  command('own <peer>', 'mark a worker as your own: trusted and unbilled')
     .option('--remove', 'remove the mark')
     .action(run(own))
-  withCoordinator(addCommand(node, 'dismiss <peer>', 'stop assigning work to a worker; running tasks finish'))
+  command('dismiss <peer>', 'stop assigning work to a worker; running tasks finish')
     .option('--now', 'reassign its running tasks immediately')
     .option('--remove', 'undo the dismissal')
     .action(run(dismiss))
-  withCoordinator(addCommand(node, 'vouch <peer...>', 'let workers that share an address check each other'))
+  command('vouch <peer...>', 'let workers that share an address check each other')
     .option('--remove', 'count them by their address again')
     .action(run(vouch))
-  withCoordinator(addCommand(node, 'pardon <peer>', "lift a worker's strikes, bans and exclusions")).action(run(pardon))
+  command('pardon <peer>', "lift a worker's strikes, bans and exclusions").action(run(pardon))
   addCommand(node, 'verify <file>', 'verify evidence against a worker, offline').action(run(verifyEvidence))
   defineOwnerCommands(node, run)
   addCommand(node, 'doctor', 'alias of "nightshift doctor"')
@@ -127,9 +128,8 @@ function mebibytes(mib: number): string {
 
 /** JSON has the evidence itself, for `node verify`. */
 async function describe(peer: string, command: CommandOptions): Promise<void> {
-  const record = await (
-    await findCoordinator(command.data)
-  ).get<MachineRecord>(`/v1/computing/machines/${encodeURIComponent(peer)}`)
+  const client = await findCoordinator(command.data)
+  const record = await client.get<MachineRecord>(`/v1/computing/machines/${encodeURIComponent(peer)}`)
   const { machine, passes, incidents, evidence } = record
   printResult(
     command.output,
@@ -171,11 +171,9 @@ async function dismiss(
   peer: string,
   command: CommandOptions & { readonly now?: boolean; readonly remove?: boolean }
 ): Promise<void> {
-  const path = `/v1/computing/machines/${encodeURIComponent(peer)}/dismissed`
   const client = await findCoordinator(command.data)
   const isDismissed = command.remove !== true
-  if (isDismissed) await client.put(path, { atOnce: command.now === true })
-  else await client.delete(path)
+  await setMark(client, peer, 'dismissed', isDismissed, { atOnce: command.now === true })
   const { machines } = await client.get<{ machines: readonly MachineView[] }>('/v1/computing/machines')
   const remaining = machines
     .filter(machine => machine.peer.endsWith(peer) || machine.name === peer)
@@ -192,20 +190,14 @@ async function dismiss(
 async function vouch(peers: readonly string[], command: CommandOptions & { readonly remove?: boolean }): Promise<void> {
   const client = await findCoordinator(command.data)
   const isVouched = command.remove !== true
-  for (const peer of peers) {
-    const path = `/v1/computing/machines/${encodeURIComponent(peer)}/vouched`
-    if (isVouched) await client.put(path)
-    else await client.delete(path)
-  }
+  for (const peer of peers) await setMark(client, peer, 'vouched', isVouched)
   const effect = isVouched ? 'counts as a host of its own; its results are checked as usual' : 'counts by its address'
   printResult(command.output, { peers, vouched: isVouched }, ...peers.map(peer => `${peer} ${effect}`))
 }
 
 async function own(peer: string, command: CommandOptions & { readonly remove?: boolean }): Promise<void> {
-  const path = `/v1/computing/machines/${encodeURIComponent(peer)}/own`
   const client = await findCoordinator(command.data)
-  if (command.remove === true) await client.delete(path)
-  else await client.put(path)
+  await setMark(client, peer, 'own', command.remove !== true)
   printResult(
     command.output,
     { peer, own: command.remove !== true },
@@ -213,6 +205,11 @@ async function own(peer: string, command: CommandOptions & { readonly remove?: b
       ? `${peer} is treated like any other worker from now on`
       : `${peer} is yours: its results are trusted, one in a hundred is checked, and its work costs nothing`
   )
+}
+
+async function setMark(client: Nightshift, peer: string, mark: string, isSet: boolean, body?: object): Promise<void> {
+  const path = `/v1/computing/machines/${encodeURIComponent(peer)}/${mark}`
+  await (isSet ? client.put(path, body) : client.delete(path))
 }
 
 /** Takes the JSON of `node describe`, or evidence alone. */
@@ -231,13 +228,9 @@ export async function verifyEvidence(file: string, { output }: { readonly output
 }
 
 function piecesOf(text: string, file: string): readonly unknown[] {
-  let value: unknown
-  try {
-    value = JSON.parse(text)
-  } catch {
-    throw new NightshiftError('NS_E_USAGE', `${file} is not JSON`)
-  }
-  const evidence = (value as { evidence?: unknown } | null)?.evidence ?? value
+  const value = tryParseJson(text)
+  if (value === undefined) throw new NightshiftError('NS_E_USAGE', `${file} is not JSON`)
+  const evidence = isObject(value) ? (value['evidence'] ?? value) : value
   return Array.isArray(evidence) ? evidence : [evidence]
 }
 

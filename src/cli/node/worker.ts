@@ -9,14 +9,13 @@ import { parseByc } from '../../model/bytechip.ts'
 import { errorMessage } from '../../model/errors.ts'
 import { PROFILES } from '../../model/owner-rules.ts'
 import type { WorkerNode } from '../../node/worker-handle.ts'
-import type { OwnCluster } from '../../node/own-cluster.ts'
 import { systemRandom } from '../../node/system-services.ts'
 import { DRAIN_SECONDS } from '../../node/worker-options.ts'
 import { claimMachineRoot, dataDirectory } from '../../util/paths.ts'
 import { numberIn, repeatable, type Run, integerInRange } from '../options.ts'
 import { say } from '../output.ts'
 import { type ContainerConsent, containerConsent } from './container-consent.ts'
-import { audienceLine, withLending } from './lending-worker.ts'
+import { audienceLine, type LendingCommand, withLending } from './lending-worker.ts'
 import {
   followParent,
   serveUntilStopped,
@@ -24,16 +23,10 @@ import {
   hardenProcess,
   isBackgroundNode
 } from '../../node/process-lifecycle.ts'
-import {
-  type NodeCommand,
-  nodeOptions,
-  reportReady,
-  usesTextLogs,
-  withNodeOptions,
-  withOwnCluster
-} from './node-command.ts'
+import { nodeOptions, reportReady, usesTextLogs, withNodeOptions, withOwnCluster } from './node-command.ts'
 import { containerNotice, WorkerNotices } from '../../node/worker-notices.ts'
 import { rotateLog } from '../../node/log-rotation.ts'
+import { pick } from '../../util/pick.ts'
 
 export function define(command: Command, run: Run): void {
   withNodeOptions(
@@ -89,15 +82,11 @@ function hidden(flags: string, description: string): Option {
   return new Option(flags, description).hideHelp()
 }
 
-interface WorkerCommand extends NodeCommand, LegacyWorkerFlags {
-  /** not a flag: the coordinators that `lend` has stored */
-  readonly lentTo?: ServedWorkerOptions['lentTo']
-  readonly publicNames?: ServedWorkerOptions['publicNames']
+interface WorkerCommand extends LendingCommand, LegacyWorkerFlags {
   readonly slots?: number
   readonly priceLevel?: number
   readonly creditLimit?: string
   readonly operator?: string
-  readonly name?: string
   readonly cores?: number
   readonly memory?: number
   readonly own?: readonly string[]
@@ -194,24 +183,18 @@ function printStatusChanges(node: WorkerNode, searches: boolean): () => void {
   return () => clearInterval(timer)
 }
 
-function workerOptions(command: WorkerCommand & { readonly ownCluster?: OwnCluster }): ServedWorkerOptions {
-  const { ownCluster, slots, priceLevel, creditLimit, operator, cores, memory, faults = {} } = command
+function workerOptions(command: WorkerCommand): ServedWorkerOptions {
+  const { ownCluster, creditLimit, memory, faults = {} } = command
   return {
     ...nodeOptions(command, 'worker'),
     dataDir: resolve(command.data ?? dataDirectory('worker')),
-    slots,
-    priceLevel,
+    ...pick(command, ['slots', 'cores', 'priceLevel', 'operator']),
+    ...pick(command, ['ownCluster', 'lentTo', 'publicNames', 'unsandboxedForOwner']),
     creditLimit: creditLimit === undefined ? undefined : parseByc(creditLimit),
-    operator,
     name: command.name ?? ownCluster?.name,
-    ownCluster,
-    lentTo: command.lentTo,
-    publicNames: command.publicNames,
-    cores,
     memoryMiB: memory === undefined ? undefined : Math.round(memory * 1024),
     own: [...(command.own ?? []), ...(ownCluster?.coordinator === undefined ? [] : [ownCluster.coordinator.peer])],
     allowProcessIsolation: command.allowProcessIsolation === true,
-    unsandboxedForOwner: command.unsandboxedForOwner,
     ...ownerOptions(command),
     hook: count => faultyWorker(faults, systemRandom, count)
   }

@@ -140,6 +140,8 @@ const FREEZER = 'kill -STOP "$1" && echo frozen && read -r _; kill -CONT "$1"'
 
 /** A node process that can be killed, frozen and restarted on the same data. Exits with its parent. */
 export class ChaosNode {
+  readonly name: string
+  readonly dataDir: string
   readonly #init: NodeInit
   #process: NodeProcess
   #freezer: ChildProcess | undefined
@@ -152,25 +154,21 @@ export class ChaosNode {
   deaths = 0
 
   private constructor(init: NodeInit, process: NodeProcess) {
+    this.name = init.name
+    this.dataDir = init.dataDir
     this.#init = init
     this.#process = process
   }
 
   static async start(init: NodeInit): Promise<ChaosNode> {
-    return new ChaosNode(init, await launch(init))
+    return new ChaosNode(init, await startNodeProcess(init.args, { ...init, owned: true }))
   }
 
-  get name(): string {
-    return this.#init.name
-  }
   get peerId(): string {
     return this.#process.peerId
   }
   get addresses(): readonly string[] {
     return this.#process.addresses
-  }
-  get dataDir(): string {
-    return this.#init.dataDir
   }
   get pid(): number {
     return this.#process.pid
@@ -207,7 +205,7 @@ export class ChaosNode {
 
   async #startAgain(): Promise<void> {
     if (await nodeIsRunning(this.#process)) return
-    this.#process = await launch(this.#init)
+    this.#process = await startNodeProcess(this.#init.args, { ...this.#init, owned: true })
     this.#isDown = false
   }
 
@@ -237,8 +235,4 @@ export class ChaosNode {
     this.#isDown = true
     await stopNodeProcess(this.#process)
   }
-}
-
-async function launch({ args, dataDir, logFile }: NodeInit): Promise<NodeProcess> {
-  return await startNodeProcess(args, { dataDir, logFile, owned: true })
 }

@@ -27,17 +27,9 @@ export async function injectPlannedFaults(
   onFault: (fault: InjectedFault) => void
 ): Promise<void> {
   const startedAt = performance.now()
-  const report = (
-    node: ChaosNode,
-    { kind, lastsMs, directions }: Pick<InjectedFault, 'kind' | 'lastsMs' | 'directions'>
-  ): void => {
-    onFault({
-      atMs: Math.round(performance.now() - startedAt),
-      node: node.name,
-      kind,
-      lastsMs,
-      ...(directions === undefined || directions.length === 0 ? {} : { directions })
-    })
+  const report = (node: ChaosNode, { kind, lastsMs, directions = [] }: Omit<InjectedFault, 'atMs' | 'node'>): void => {
+    const atMs = Math.round(performance.now() - startedAt)
+    onFault({ atMs, node: node.name, kind, lastsMs, ...(directions.length > 0 && { directions }) })
   }
   const giveUp = new AbortController()
   const until = AbortSignal.any([signal, giveUp.signal])
@@ -97,10 +89,7 @@ function injectorFor(worker: ChaosWorker): Injector {
       case 'partition':
         worker.partitions++
         link.partition(...directions)
-        return () => {
-          link.endPartition()
-          return Promise.resolve()
-        }
+        return async () => link.endPartition()
     }
   }
 }

@@ -1,3 +1,4 @@
+import { buffer } from 'node:stream/consumers'
 import { setTimeout as delay } from 'node:timers/promises'
 import { type ErrorCode, NightshiftError } from '../../model/errors.ts'
 import { resultHash } from '../../model/files.ts'
@@ -22,15 +23,7 @@ export interface WorkerFaults {
 
 /** Builds a worker hook that injects these faults and the NIGHTSHIFT_CRASH crash point. */
 export function faultyWorker(faults: WorkerFaults, random: Random, slots: number): WorkerHook {
-  const onTurn = crashHook()
-  return { ...taskHook(faults, random, slots), onTurn }
-}
-
-function taskHook(
-  { lie: lies, onOff, slowMs, flaky: share, secretive }: WorkerFaults,
-  random: Random,
-  slots: number
-): TaskHook {
+  const { lie: lies, onOff, slowMs, flaky: share, secretive } = faults
   let changeResult: Change | undefined
   if (lies === true) changeResult = lie
   if (onOff !== undefined) changeResult = falsifyAfter(onOff)
@@ -38,7 +31,8 @@ function taskHook(
   return {
     changeResult,
     afterRun: slowMs === undefined ? undefined : slow(slowMs, slots),
-    maySend: secretive === true ? message => message.reveal === undefined : undefined
+    maySend: secretive === true ? message => message.reveal === undefined : undefined,
+    onTurn: crashHook()
   }
 }
 
@@ -48,9 +42,7 @@ type Change = NonNullable<TaskHook['changeResult']>
 const lie: Change = async (result, blobs, signal) => {
   if (!result.ok) return result
   const [first, ...rest] = result.files
-  const parts: Uint8Array[] = []
-  if (first !== undefined) for await (const part of blobs.open(first.sha256)) parts.push(part)
-  const content = Buffer.concat([...parts, ...(first === undefined || first.size === 0 ? [Buffer.from('0')] : [])])
+  const content = first === undefined || first.size === 0 ? Buffer.from('0') : await buffer(blobs.open(first.sha256))
   content[content.length - 1] = (content.at(-1) ?? 0) ^ 1
   const { sha256, size } = await blobs.put(content, { signal })
   const files = [{ path: first?.path ?? 'result', sha256, size }, ...rest]
@@ -70,16 +62,11 @@ function failSome(share: number, random: Random, otherwise: Change | undefined):
     if (!result.ok || random.fraction() >= share) return (await otherwise?.(result, blobs, signal)) ?? result
     const way = Math.floor(random.fraction() * 3)
     if (way === 0) process.kill(process.pid, 'SIGKILL')
-    const failure =
-      way === 1
-        ? ({ failureClass: 'node', code: 'SANDBOX_CRASHED', message: 'this worker is flaky', exitCode: 0 } as const)
-        : ({
-            failureClass: 'app',
-            code: 'EXIT_NONZERO',
-            message: 'this worker says that the app failed',
-            exitCode: 1
-          } as const)
-    return { ok: false, ...failure, stderrTail: '', usage: result.usage }
+    const failed = { ok: false, stderrTail: '', usage: result.usage } as const
+    if (way === 1)
+      return { ...failed, failureClass: 'node', code: 'SANDBOX_CRASHED', message: 'this worker is flaky', exitCode: 0 }
+    const message = 'this worker says that the app failed'
+    return { ...failed, failureClass: 'app', code: 'EXIT_NONZERO', message, exitCode: 1 }
   }
 }
 

@@ -105,13 +105,7 @@ export interface WorkerRow {
   readonly banned: boolean
   /** ByteChips */
   readonly paid: string
-  readonly suffered: {
-    readonly kills: number
-    readonly freezes: number
-    readonly partitions: number
-    readonly resets: number
-    readonly deaths: number
-  }
+  readonly suffered: Readonly<Record<'kills' | 'freezes' | 'partitions' | 'resets' | 'deaths', number>>
 }
 
 const VERIFIED = ['VERIFIED', 'SETTLED']

@@ -1,5 +1,6 @@
 import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import type { JobOptions } from '../../sdk/jobs/options.ts'
 
 const MANIFEST = {
   name: 'chaos-sample',
@@ -26,16 +27,7 @@ with open(os.path.join(os.environ["TASK_RESULTS_DIR"], "digest.txt"), "w") as re
 const ROUNDS = 100_000
 
 /** Writes an app and its input below `dir`. Returns the options to run it with. */
-export async function writeSampleJob(
-  dir: string,
-  chunks: number
-): Promise<{
-  readonly app: string
-  readonly input: string
-  readonly partitioner: string
-  readonly assembler: string
-  readonly param: readonly string[]
-}> {
+export async function writeSampleJob(dir: string, chunks: number): Promise<JobOptions> {
   const app = join(dir, 'chaos-sample')
   const input = join(dir, 'numbers.txt')
   await mkdir(join(app, 'app'), { recursive: true })

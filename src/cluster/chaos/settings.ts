@@ -2,27 +2,18 @@ import { randomInt } from 'node:crypto'
 import type { BehaviourCounts, ChaosOptions } from './plan.ts'
 
 /** The faults that the user requested; `chaosOptions` applies the defaults. */
-export interface ChaosSettings {
-  readonly workers?: number
-  readonly liars?: number
-  readonly onOff?: number
-  readonly secretive?: number
-  readonly flaky?: number
-  readonly slow?: number
-  readonly partitioned?: number
-  readonly killed?: number
-  readonly frozen?: number
-  readonly killCoordinator?: number
-  readonly latency?: number
-  readonly jitter?: number
-  readonly bandwidth?: number
-  readonly resets?: number
+export interface ChaosSettings extends Partial<
+  Record<(typeof FAULT_OPTIONS)[number] | keyof typeof DEFAULT_FAULTS, number>
+> {
   readonly seed?: number
   readonly duration: number
 }
 
 /** Workers without any fault, when the number of workers is not given. */
 const HONEST_WORKERS = 2
+
+/** The options that, like those of `DEFAULT_FAULTS`, replace the default faults. */
+const FAULT_OPTIONS = ['onOff', 'secretive', 'killCoordinator', 'bandwidth', 'workers'] as const
 
 /** Used when no fault option is given. */
 const DEFAULT_FAULTS = {
@@ -38,9 +29,9 @@ const DEFAULT_FAULTS = {
 } as const
 
 export function chaosOptions(settings: ChaosSettings): ChaosOptions {
-  const hasFaultOption = Object.keys(DEFAULT_FAULTS)
-    .concat('onOff', 'secretive', 'killCoordinator', 'bandwidth', 'workers')
-    .some(name => settings[name as keyof ChaosSettings] !== undefined)
+  const hasFaultOption = [...Object.keys(DEFAULT_FAULTS), ...FAULT_OPTIONS].some(
+    name => settings[name as keyof ChaosSettings] !== undefined
+  )
   const wanted: Partial<ChaosSettings> = hasFaultOption ? settings : { ...settings, ...DEFAULT_FAULTS }
   const cast: BehaviourCounts = {
     liar: wanted.liars ?? 0,

@@ -29,7 +29,7 @@ import { GPUS_NEED_ENGINE } from '../../worker/withheld.ts'
 import os from 'node:os'
 import { findPerl } from '../../commands/runtime/launcher.ts'
 import { broken, type Finding, note, ok, warning } from '../../model/findings.ts'
-import { checkSpace } from '../../service/problems/checks.ts'
+import { checkSpace, medianValue } from '../../service/problems/checks.ts'
 
 /** A node fsyncs before every acknowledgement. Above this latency the disk delays results and payments. */
 const SLOW_SYNC_MS = 50
@@ -88,7 +88,7 @@ async function timeSyncs(dir: string): Promise<number | string> {
         await handle.sync()
         times.push(performance.now() - start)
       }
-      return times.sort((a, b) => a - b)[Math.floor(SYNCS / 2)] ?? 0
+      return medianValue(times) ?? 0
     } finally {
       await handle.close()
       await removeFile(file)
@@ -172,34 +172,25 @@ async function containers(gpus: readonly Gpu[]): Promise<readonly Finding[]> {
   const runsDirectly = (await detectIsolation()) === 'namespaces'
   if (socket === undefined && runsDirectly)
     return [ok('ENGINE', 'no container engine: containers use bubblewrap'), ...(await exposure(gpus))]
+  const remedy = 'to run containers, get the sandbox to work, or install Docker or Podman'
   if (socket === undefined)
-    return [
-      note(
-        'ENGINE',
-        'no container engine answers: this machine runs no containers',
-        'to run containers, get the sandbox to work, or install Docker or Podman'
-      )
-    ]
+    return [note('ENGINE', 'no container engine answers: this machine runs no containers', remedy)]
   try {
     const { info } = await connectEngine(socket)
     return [ok('ENGINE', `${info.name} ${info.version} at ${socket}`), ...(await exposure(gpus, info))]
   } catch (error) {
-    if (runsDirectly)
+    const failure = `engine at ${socket} does not work: ${errorMessage(error)}`
+    const fix = 'give this user access to its socket'
+    if (!runsDirectly)
       return [
-        note(
+        broken(
           'ENGINE',
-          `containers run in bubblewrap, because the engine at ${socket} does not work: ${errorMessage(error)}`,
-          'nothing, unless apps need the internet: then give this user access to its socket'
-        ),
-        ...(await exposure(gpus))
+          `the container ${failure}`,
+          `start the engine and ${fix}; or run the worker with --no-containers`
+        )
       ]
-    return [
-      broken(
-        'ENGINE',
-        `the container engine at ${socket} does not work: ${errorMessage(error)}`,
-        'start the engine and give this user access to its socket; or run the worker with --no-containers'
-      )
-    ]
+    const text = `containers run in bubblewrap, because the ${failure}`
+    return [note('ENGINE', text, `nothing, unless apps need the internet: then ${fix}`), ...(await exposure(gpus))]
   }
 }
 
@@ -272,5 +263,3 @@ function capacity({ cores, memoryMiB, memoryAvailableMiB, gpus }: Hardware): rea
     )
   ]
 }
-
-/** `broken`: not working. `warning`: degraded or about to fail. `note`: informational. */

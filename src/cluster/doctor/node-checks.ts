@@ -11,6 +11,7 @@ import { broken, type Finding, note, ok, warning } from '../../model/findings.ts
 import { describeRestriction } from '../../model/restriction.ts'
 import { isNewer, versionOfAgent } from '../../model/versions.ts'
 import { medianValue } from '../../service/problems/checks.ts'
+import { HOUR_MS } from '../../model/units.ts'
 
 /** Compares the version that this node runs with the installed one and with those of its peers. */
 export function checkVersions(
@@ -27,27 +28,17 @@ export function checkVersions(
     const version = versionOfAgent(agent)
     return version === undefined ? [] : [{ peer, version }]
   })
+  const noteOthers = (code: string, age: string, others: typeof versions, remedy: string): void => {
+    if (others[0] === undefined) return
+    const example = `${shortPeer(others[0].peer)} ${others[0].version}`
+    const text = `${others.length} of ${versions.length} peers run ${age} version, e.g. ${example}`
+    findings.push(note(code, `${text}; this node runs ${running}`, remedy))
+  }
   const newer = versions.filter(({ version }) => isNewer(version, running))
-  const [example] = newer
-  if (example !== undefined)
-    findings.push(
-      note(
-        'PEERS_NEWER',
-        `${newer.length} of ${versions.length} peers run a newer version, e.g. ` +
-          `${shortPeer(example.peer)} ${example.version}; this node runs ${running}`,
-        'update Nightshift when it suits you'
-      )
-    )
+  noteOthers('PEERS_NEWER', 'a newer', newer, 'update Nightshift when it suits you')
   const older = versions.filter(({ version }) => isNewer(running, version))
-  if (older[0] !== undefined)
-    findings.push(
-      note(
-        'PEERS_OLDER',
-        `${older.length} of ${versions.length} peers run an older version, e.g. ` +
-          `${shortPeer(older[0].peer)} ${older[0].version}; this node runs ${running}`,
-        'ask their owners to update; on a coordinator, "nightshift node list" shows which'
-      )
-    )
+  const remedy = 'ask their owners to update; on a coordinator, "nightshift node list" shows which'
+  noteOthers('PEERS_OLDER', 'an older', older, remedy)
   if (findings.some(({ code }) => code !== 'PEERS_OLDER')) return findings
   const compared = versions.length === 0 ? '' : `, as new as that of ${counted(versions.length, 'peer')}`
   return [ok('VERSION', `version ${running}${compared}`), ...findings]
@@ -134,7 +125,6 @@ export async function checkOwnerFile(dataDir: string, now: number): Promise<read
 /** An auction round as recorded by a worker. */
 export type SeenAuction = Pick<AuctionView, 'at' | 'state' | 'reason' | 'lostOn'>
 
-const HOUR_MS = 3_600_000
 /** Minimum sample size for an auction finding. */
 const MIN_AUCTIONS = 3
 

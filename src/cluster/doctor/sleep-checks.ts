@@ -35,21 +35,9 @@ export async function checkSleep(workerDir: string): Promise<readonly Finding[]>
     ]
   if ((await commandOutput('systemd-inhibit', ['--what=sleep', '--who=Nightshift', 'true'])) !== undefined)
     return [note('SLEEPS', `${text}; work keeps it awake, but does not wake it`, remedy)]
-  const allow = [
-    'sudo',
-    'install',
-    '-m',
-    '644',
-    join(PACKAGE_ROOT, 'docs/nightshift-awake.rules'),
-    '/etc/polkit-1/rules.d'
-  ]
-  return [
-    warning(
-      'SLEEPS_AT_WORK',
-      `${text}, and only a user at its screen may prevent that`,
-      `allow it: "${allow.map(quoted).join(' ')}"`
-    )
-  ]
+  const rulesFile = quoted(join(PACKAGE_ROOT, 'docs/nightshift-awake.rules'))
+  const allow = `allow it: "sudo install -m 644 ${rulesFile} /etc/polkit-1/rules.d"`
+  return [warning('SLEEPS_AT_WORK', `${text}, and only a user at its screen may prevent that`, allow)]
 }
 
 async function isSuspendMasked(): Promise<boolean> {

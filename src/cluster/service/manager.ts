@@ -1,4 +1,4 @@
-import { execFile } from 'node:child_process'
+import { execFile, type ExecFileException } from 'node:child_process'
 import { homedir, userInfo } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
@@ -170,11 +170,7 @@ export async function programOutput(program: string, ...args: readonly string[])
 
 /** The last line of stderr, or else the spawn error. */
 function reasonOf(error: unknown): string {
-  const { stderr, code, message } = error as {
-    readonly stderr?: string
-    readonly code?: string | number
-    readonly message: string
-  }
+  const { stderr, code, message } = error as ExecFileException
   if (code === 'ENOENT') return 'there is no such program'
   const lastLine = stderr?.trim().split('\n').at(-1) ?? ''
   return lastLine === '' ? message : lastLine

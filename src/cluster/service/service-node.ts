@@ -2,14 +2,14 @@ import { existsSync } from 'node:fs'
 import { readFile, realpath } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
-import { ApiClient } from '../../sdk/client/api-client.ts'
 import { readEndpoint } from '../../api/endpoint.ts'
-import { lastErrorIn } from '../node-process.ts'
+import { isAnswering, lastErrorIn } from '../node-process.ts'
 import { dataDirectory } from '../../util/paths.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 import { platformServiceManager, programOutput, type ServiceManager, type ServiceState } from './manager.ts'
 import { type ServiceRole, ROLES } from './unit-files.ts'
 import { quoted } from '../../util/shell-line.ts'
+import { orUndefined } from '../../util/fallible.ts'
 
 /** Why a service is not running. */
 interface ServiceFailure {
@@ -50,12 +50,7 @@ export async function findConflictingNode(
 ): Promise<ServiceFailure | undefined> {
   const endpoint = await readEndpoint(dataDir).catch(() => undefined)
   if (endpoint === undefined || endpoint.pid === pid) return undefined
-  // The endpoint file may be stale after a crash.
-  const answers = await new ApiClient(endpoint, 'node').get('/v1/computing/status').then(
-    () => true,
-    () => false
-  )
-  if (!answers) return undefined
+  if (!(await isAnswering(endpoint))) return undefined
   const who = endpoint.pid === undefined ? 'another process' : `process ${endpoint.pid}`
   return {
     kind: 'trouble',
@@ -122,13 +117,9 @@ export async function lastServiceFailure(manager: ServiceManager, role: ServiceR
 
 /** The service manager, if a service is installed for this data directory. */
 export async function managerOf(role: ServiceRole, dataDir: string): Promise<ServiceManager | undefined> {
-  let manager: ServiceManager
-  try {
-    manager = platformServiceManager()
-  } catch {
-    // without a service manager there are no services
-    return undefined
-  }
+  // without a service manager there are no services
+  const manager = orUndefined(platformServiceManager)
+  if (manager === undefined) return undefined
   const text = await installedFile(manager, role)
   if (text === undefined) return undefined
   const canonical = async (dir: string): Promise<string> => await realpath(dir).catch(() => resolve(dir))

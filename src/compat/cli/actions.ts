@@ -2,13 +2,14 @@ import { resolve } from 'node:path'
 import { findCoordinator } from '../../sdk/client/connect.ts'
 import { up } from '../../cli/cluster.ts'
 import { type CommandOptions, printResult, say } from '../../cli/output.ts'
-import { clusterIsRunning, readCluster } from '../../cluster/cluster.ts'
+import { readCluster } from '../../cluster/cluster.ts'
 import { clusterDirectory } from '../../util/paths.ts'
+import { nodeIsRunning } from '../../cluster/node-process.ts'
 
 /** Unlike `cluster up`, succeeds when the cluster is running already. */
 export async function ensureCluster(options: CommandOptions): Promise<void> {
   const cluster = await readCluster(resolve(options.data ?? clusterDirectory()))
-  if (cluster === undefined || !(await clusterIsRunning(cluster))) return await up(options)
+  if (cluster === undefined || !(await nodeIsRunning(cluster.coordinator))) return await up(options)
   const { coordinator, workers } = cluster
   printResult(options.output, { coordinator, workers }, 'the cluster is running already')
 }

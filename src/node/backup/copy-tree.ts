@@ -22,11 +22,7 @@ async function copySynced(from: string, to: string): Promise<void> {
   // File systems without permissions, as on USB drives, refuse this.
   await chmod(to, 0o600).catch(() => undefined)
   const file = await open(to, 'r')
-  try {
-    await file.sync()
-  } finally {
-    await file.close()
-  }
+  await file.sync().finally(async () => await file.close())
 }
 
 /** Hard-links a tree that is in use, or copies it across file systems. Skips what disappears meanwhile. */

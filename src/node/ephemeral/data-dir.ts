@@ -16,10 +16,7 @@ const STALE_MS = 300_000
  * Creates a private directory in TMPDIR, and removes those that killed workers left there.
  * @throws NS_E_CONFIG
  */
-export async function openEphemeralDirectory(): Promise<{
-  readonly path: string
-  readonly close: () => Promise<void>
-}> {
+export async function openEphemeralDirectory(): Promise<{ path: string; close: () => Promise<void> }> {
   const parent = resolve(tmpdir())
   const path = await mkdtemp(join(parent, `${PREFIX}${processMark() ?? process.pid}.`)).catch((cause: unknown) => {
     throw new NightshiftError('NS_E_CONFIG', `cannot create a temporary directory: ${errorMessage(cause)}`, {

@@ -16,9 +16,8 @@ import {
   type SourceFile
 } from '../../model/block.ts'
 import { withoutMoney } from '../../model/job-settings.ts'
-import { asNightshiftError } from '../../model/errors.ts'
 import { choosePlatform } from '../../runtime/platform-choice.ts'
-import type { ApiClient } from '../client/api-client.ts'
+import { type ApiClient, ignoreCode } from '../client/api-client.ts'
 import { reachesUntrustedMachines } from '../client/upload-filter.ts'
 import { FULL_ACCESS } from './store.ts'
 
@@ -145,9 +144,7 @@ export async function sharingCapabilities(
 export async function blockReplacement(client: ApiClient, blockDir: BlockDirectory): Promise<readonly Capability[]> {
   const { block, template } = blockDir
   const route = `/v1/dev/blocks/${encodeURIComponent(block.manifest.name)}`
-  const earlier = await client.get<RegisteredBlock>(route).catch((error: unknown) => {
-    if (asNightshiftError(error).code !== 'NS_E_BLOCK_UNKNOWN') throw error
-  })
+  const earlier = await client.get<RegisteredBlock>(route).catch(ignoreCode('NS_E_BLOCK_UNKNOWN'))
   if (earlier === undefined) return []
   // The hash does not cover the template.
   if (earlier.block.hash === block.hash)
@@ -160,9 +157,8 @@ const JOB_FIELDS = ['app', 'partitioner', 'assembler', 'params', 'config', 'data
 
 export async function templateReplacement(client: ApiClient, template: Template): Promise<readonly Capability[]> {
   const { id } = template
-  const earlier = await client.get<Template>(`/v1/dev/templates/${encodeURIComponent(id)}`).catch((error: unknown) => {
-    if (asNightshiftError(error).code !== 'NS_E_TEMPLATE_INVALID') throw error
-  })
+  const route = `/v1/dev/templates/${encodeURIComponent(id)}`
+  const earlier = await client.get<Template>(route).catch(ignoreCode('NS_E_TEMPLATE_INVALID'))
   if (earlier === undefined || JOB_FIELDS.every(key => isDeepStrictEqual(earlier[key] ?? null, template[key] ?? null)))
     return []
   return [{ id: `replace-template:${id}`, risk: `changes the template ${id}: it could redirect the data of its jobs` }]

@@ -27,10 +27,9 @@ export async function blockToSend(
   frontend: Frontend,
   client: ApiClient,
   blockDir: BlockDirectory,
-  { hidden, trust }: Pick<SendOptions, 'hidden' | 'trust'>,
-  signal?: AbortSignal
+  { hidden, trust }: Pick<SendOptions, 'hidden' | 'trust'>
 ): Promise<BlockDirectory> {
-  await approveSharing(frontend, client, blockDir, signal)
+  await approveSharing(frontend, client, blockDir)
   return await sendableBlock(client, blockDir, { frontend, hidden, trust })
 }
 

@@ -12,12 +12,7 @@ import { STREAM_HEARTBEAT_MS } from '../../api/streaming-response.ts'
 import { type Endpoint, hasStopped } from '../../api/endpoint.ts'
 import { openPeerSocket } from './peer-sockets.ts'
 import { RESPONSE_BUDGET_BYTES, ResponseBudget } from './response-budget.ts'
-
-interface ErrorResponse {
-  readonly code?: unknown
-  readonly message?: unknown
-  readonly remedy?: unknown
-}
+import { isObject, tryParseJson } from '../../util/json.ts'
 
 interface Message {
   readonly headers?: OutgoingHttpHeaders
@@ -140,7 +135,6 @@ export class ApiClient {
     return capDownload(bodyOf(response, signal), start, file.size ?? Infinity)
   }
 
-  /** Streams a response body. */
   async stream(path: string, signal?: AbortSignal): Promise<AsyncIterable<Uint8Array>> {
     return bodyOf(await this.#request('GET', path, { signal }), signal)
   }
@@ -169,7 +163,6 @@ export class ApiClient {
     for await (const line of linesOf(response, this.room(), signal)) yield parseResponse<T>(line)
   }
 
-  /** Streams a response as lines of text. */
   async *textLines(path: string, signal?: AbortSignal): AsyncGenerator<string> {
     yield* linesOf(await this.#request('GET', path, { signal }), this.room(), signal)
   }
@@ -184,10 +177,10 @@ export class ApiClient {
     const response = await this.#send(method, path, message)
     const status = response.statusCode ?? 0
     if (status >= 200 && status < 300) return response
-    const { error } = await readJson<{ error?: ErrorResponse | null }>(response, this.room()).catch(() => ({
-      error: undefined
-    }))
-    const { code, message: text, remedy } = error ?? {}
+    const body = await readJson<{ error?: Record<string, unknown> | null }>(response, this.room()).catch(
+      () => undefined
+    )
+    const { code, message: text, remedy } = body?.error ?? {}
     if (typeof code === 'string' && typeof text === 'string')
       throw new NightshiftError(code as ErrorCode, text, typeof remedy === 'string' ? { remedy } : {})
     // During shutdown the HTTP server responds 503 before any route runs.
@@ -231,16 +224,11 @@ export class ApiClient {
           cause
         }
       )
+    const resumed = this.#role === 'coordinator' ? 'its jobs will resume' : 'it will resume its work'
     return new NightshiftError(
       this.#role === 'worker' ? 'NS_E_NO_WORKER' : 'NS_E_NO_COORDINATOR',
       `the ${this.#role} at ${this.#endpoint.url} does not answer: ${why}`,
-      {
-        remedy:
-          this.#role === 'coordinator'
-            ? 'start it again; its jobs will resume'
-            : 'start it again; it will resume its work',
-        cause
-      }
+      { remedy: `start it again; ${resumed}`, cause }
     )
   }
 }
@@ -298,15 +286,9 @@ async function readJson<T>(response: IncomingMessage, budget: ResponseBudget): P
 
 /** Parses a response. A coordinator always responds with a JSON object. */
 function parseResponse<T>(text: string): T {
-  let value: unknown
-  try {
-    value = JSON.parse(text)
-  } catch {
-    value = undefined
-  }
-  if (typeof value !== 'object' || value === null || Array.isArray(value))
-    throw unexpectedResponse(JSON.stringify(text.slice(0, 80)))
-  return value as T
+  const value = tryParseJson(text)
+  if (isObject(value)) return value as T
+  throw unexpectedResponse(JSON.stringify(text.slice(0, 80)))
 }
 
 function unexpectedResponse(what: string): NightshiftError {
@@ -362,5 +344,12 @@ async function* bodyOf(response: IncomingMessage, signal?: AbortSignal): AsyncGe
       `the coordinator's response was interrupted: ${errorMessage(error)}`,
       { remedy: 'start it again if it has ended; its jobs will resume', cause: error }
     )
+  }
+}
+
+/** A rejection handler that turns the error with this code into undefined, and rethrows any other. */
+export function ignoreCode(code: ErrorCode): (error: unknown) => undefined {
+  return error => {
+    if (!(error instanceof NightshiftError) || error.code !== code) throw error
   }
 }

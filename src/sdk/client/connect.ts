@@ -4,7 +4,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { clusterDirectory, dataDirectory, homeSharing } from '../../util/paths.ts'
 import { hasStopped, readEndpoint, readLogin } from '../../api/endpoint.ts'
 import { Nightshift } from './nightshift.ts'
-import { ApiClient } from './api-client.ts'
+import { ApiClient, ignoreCode } from './api-client.ts'
 import type { Frontend } from '../frontend.ts'
 
 /** Data directories of local coordinators in lookup order: the local cluster's, then the default. */
@@ -74,10 +74,7 @@ async function reconnectLocal(dir: string): Promise<Nightshift> {
 
 /** Resolves to the response, or to undefined if no coordinator is running. */
 export async function ifCoordinatorRunning<T>(request: Promise<T>): Promise<T | undefined> {
-  return await request.catch((error: unknown) => {
-    if (error instanceof NightshiftError && error.code === 'NS_E_NO_COORDINATOR') return undefined
-    throw error
-  })
+  return await request.catch(ignoreCode('NS_E_NO_COORDINATOR'))
 }
 
 /** Data directories in which commands look for local nodes. */
@@ -97,7 +94,6 @@ export async function connectWorker(dataDir = dataDirectory('worker')): Promise<
   })
 }
 
-/** Whether the user has a local coordinator running. */
 export async function hasLocalCoordinator(): Promise<boolean> {
   for (const dir of localCoordinatorDirs()) if ((await readEndpoint(dir)) !== undefined) return true
   return false

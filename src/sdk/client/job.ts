@@ -1,3 +1,4 @@
+import { buffer } from 'node:stream/consumers'
 import { constants, open } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import { pipeline } from 'node:stream/promises'
@@ -150,9 +151,7 @@ export class ResultFile {
   }
 
   async text(): Promise<string> {
-    const parts: Uint8Array[] = []
-    for await (const part of await this.read()) parts.push(part)
-    return Buffer.concat(parts).toString('utf8')
+    return (await buffer(await this.read())).toString('utf8')
   }
 
   /**

@@ -69,12 +69,11 @@ export class Nightshift extends ApiClient {
 interface BlockPage extends Partial<Readonly<Record<'apps' | 'engines', readonly PublishedBlock[]>>> {
   readonly pagination: { readonly hasNext: boolean }
 }
-interface PublishedBlock {
+interface PublishedBlock extends Pick<ListedBlock, 'platform' | 'description'> {
   readonly id: string
   readonly type: BlockKind
-  readonly platform: string
   readonly status: string
-  readonly description: string
+  /** base64 */
   readonly hash: string
 }
 

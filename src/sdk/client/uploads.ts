@@ -7,9 +7,7 @@ import type { ApiClient } from './api-client.ts'
 import { linkIntoDataDir } from './linked-input.ts'
 import { openChecked } from '../../fs/read-file.ts'
 
-/** Reports upload progress. */
 export interface UploadCounter {
-  /** counts the bytes of a stream */
   readonly count: (data: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>
   /** counts bytes that need no transfer */
   readonly skip: (bytes: number) => void

@@ -123,11 +123,7 @@ async function readExample(name: string): Promise<Example | undefined> {
 }
 
 /** Returns where the prepared example lives, and whether `prepareExample` has created it. */
-async function preparedDir({
-  name,
-  dir,
-  files
-}: Example): Promise<{ readonly place: string; readonly isThere: boolean }> {
+async function preparedDir({ name, dir, files }: Example): Promise<{ place: string; isThere: boolean }> {
   const prepare = await readFile(join(dir, 'prepare.mjs'), 'utf8').catch(() => undefined)
   if (files.length === 0 && prepare === undefined) return { place: dir, isThere: true }
   const own = await Promise.all(

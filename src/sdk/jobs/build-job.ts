@@ -6,9 +6,11 @@ import { uploadBlock } from '../client/uploads.ts'
 import type { BlockDirectory } from '../../data/blocks/block-directory.ts'
 import type { BlockKind } from '../../model/block.ts'
 import { holdsImage, imageTools, recipeOf } from '../images.ts'
-import { describeCodeInput } from './code-input.ts'
 import { sendableBlock, type SendOptions, uploadInput } from './sending.ts'
 import type { JobView } from '../../model/job.ts'
+import { LOSSES, type TreeDetails, warnOfPaths, withTreeDetails } from '../../data/engines/tree-details.ts'
+import { openSource } from '../../data/sources/input-files.ts'
+import type { Frontend } from '../frontend.ts'
 
 const BLOCK_KINDS = ['app', 'partitioner', 'assembler'] as const
 
@@ -80,4 +82,27 @@ async function provideImageOf(
   const { pullImage, bringImage } = imageTools(frontend)
   const recipe = await recipeOf(dir, container, async () => await holdsImage(client, container))
   await (recipe === undefined ? pullImage(client, container, signal) : bringImage(client, container, recipe, signal))
+}
+
+/** Tells the partitioner "code" about the modes, symlinks and empty directories of the uploaded `input`. */
+async function describeCodeInput(
+  client: ApiClient,
+  request: JobRequest,
+  input: string,
+  { warn }: Frontend
+): Promise<JobRequest> {
+  if (request.partitioner !== 'code' || input === '-') return request
+  const uploaded = new Set(request.files?.map(({ path }) => path))
+  const files = (await openSource(input)).files.filter(({ path }) => uploaded.has(path))
+  const partitioner = await withTreeDetails(request.params?.partitioner ?? {}, input, files)
+  if (partitioner['tree'] === undefined) return request
+  const engine = await client.get<{ readonly paramsSchema?: { readonly properties?: object } }>('/v1/dev/engines/code')
+  if ('tree' in (engine.paramsSchema?.properties ?? {}))
+    return { ...request, params: { ...request.params, partitioner } }
+  // an earlier release would refuse the parameter
+  const { executables = [], symlinks = [], emptyDirectories = [] } = partitioner['tree'] as TreeDetails
+  warnOfPaths(warn, LOSSES.modes, executables)
+  warnOfPaths(warn, LOSSES.copied, symlinks)
+  warnOfPaths(warn, LOSSES.empty, emptyDirectories)
+  return request
 }

@@ -1,6 +1,7 @@
 import { NightshiftError } from '../../model/errors.ts'
 import { compacted } from '../../util/json-memory.ts'
 import type { BlockParams } from '../../data/blocks/request-defaults.ts'
+import { tryParseJson } from '../../util/json.ts'
 
 /** Splits `name=value`. */
 export function pairOf(text: string): readonly [name: string, value: string] {
@@ -11,11 +12,8 @@ export function pairOf(text: string): readonly [name: string, value: string] {
 
 /** The value of a `key=value` option: JSON where it parses as such, else plain text. */
 export function jsonOrText(text: string): unknown {
-  try {
-    return JSON.parse(text)
-  } catch {
-    return text
-  }
+  const value = tryParseJson(text)
+  return value === undefined ? text : value
 }
 
 export function parseParams(given: readonly string[]): Record<string, unknown> {

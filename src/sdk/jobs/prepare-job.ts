@@ -4,9 +4,7 @@ import { findCoordinator } from '../client/connect.ts'
 import type { Nightshift } from '../client/nightshift.ts'
 import type { JobRequest } from '../client/jobs-api.ts'
 import type { BlockDirectory } from '../../data/blocks/block-directory.ts'
-import type { JsonObject } from '../../data/blocks/json-file.ts'
 import { normaliseTemplate, readTemplate } from '../../data/blocks/template.ts'
-import { readBlockWithPackages } from '../../data/blocks/python-packages.ts'
 import {
   type BlockParams,
   DEFAULT_ENGINE,
@@ -25,13 +23,14 @@ import { approveSharing, blockToSend } from '../approval/sharing.ts'
 import type { JobOptions } from './options.ts'
 import { mergeParams } from './params.ts'
 import type { Frontend } from '../frontend.ts'
-import { approveBuild, requireApproval } from '../approval/approve.ts'
+import { requireApproval } from '../approval/approve.ts'
 import { blockCapabilities, templateCapabilities } from '../approval/capabilities.ts'
 import { uploadBlock } from '../client/uploads.ts'
-import { refersToBlockDir } from './block-name.ts'
+import { readBlockDir, refersToBlockDir } from './block-name.ts'
 import { localPathsOf } from './local-paths.ts'
 import { FLAG_SETTINGS, type JobConfig, settingsWith } from '../../model/job-settings.ts'
 import { pick } from '../../util/pick.ts'
+import { fetchTemplate } from './stored-templates.ts'
 
 /** A job that was read and validated locally, but not uploaded yet. */
 export interface PreparedJob {
@@ -119,8 +118,7 @@ async function loadTemplate(frontend: Frontend, name: string, { data, runsHere }
     return template
   }
   const client = await findCoordinator(data)
-  const stored = await client.get<JsonObject>(`/v1/dev/templates/${encodeURIComponent(name)}`)
-  const fields = Object.entries(stored).filter(([, value]) => value !== null)
+  const fields = Object.entries(await fetchTemplate(client, name)).filter(([, value]) => value !== null)
   const template = normaliseTemplate(Object.fromEntries(fields), name)
   if (runsHere !== true || !client.isElsewhere || remote(template.dataDestination) === undefined) return template
   // The remote coordinator would receive results of data that was never sent to it.
@@ -135,12 +133,7 @@ const TAG = /^([\w-]+@|sha256:)[^/\\]+$/
 export async function blockOrTag(frontend: Frontend, name: string, kind: BlockKind): Promise<string | BlockDirectory> {
   if (TAG.test(name) || (kind !== 'app' && builtinEngines[kind](name) !== undefined)) return name
   if (await refersToBlockDir(frontend, name)) {
-    const dir = await readBlockWithPackages(
-      name,
-      kind,
-      frontend.say,
-      async real => await approveBuild(frontend, real, 'packages')
-    )
+    const dir = await readBlockDir(frontend, name, kind)
     await requireApproval(frontend, dir.dir, blockCapabilities(dir.block))
     return dir
   }
@@ -233,10 +226,7 @@ export async function uploadJob(
     })
   const local = {
     name: options.name ?? defaults.name ?? nameOf(job),
-    app: job.app,
-    partitioner: job.partitioner,
-    assembler: job.assembler,
-    params: job.params,
+    ...pick(job, ['app', 'partitioner', 'assembler', 'params']),
     files: [],
     input: dataSource === undefined ? input : undefined,
     after: options.after && [...options.after],

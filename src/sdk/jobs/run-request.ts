@@ -3,7 +3,6 @@ import type { ApiClient } from '../client/api-client.ts'
 import { requireIsolation } from '../client/isolation.ts'
 import type { JobRequest } from '../client/jobs-api.ts'
 import { type BlockDirectory, readBlock } from '../../data/blocks/block-directory.ts'
-import { readBlockWithPackages } from '../../data/blocks/python-packages.ts'
 import { fieldsOfTemplate, withDefaults, withoutAlternatives } from '../../data/blocks/request-defaults.ts'
 import { realLocation, RootedDir } from '../../fs/rooted-dir.ts'
 import { locationOf } from '../../model/address.ts'
@@ -12,7 +11,7 @@ import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
 import { UNATTENDED } from '../frontend.ts'
 import { buildJob } from './build-job.ts'
 import { sendableBlock } from './sending.ts'
-import { approveBuild } from '../approval/approve.ts'
+import { readBlockDir } from './block-name.ts'
 
 /** The argument of `run`: a job whose app and data may be local. */
 export interface RunRequest extends Omit<JobRequest, 'jobId' | 'run' | 'files'> {
@@ -87,8 +86,7 @@ async function blockNamed(name: string | undefined, kind: BlockKind): Promise<st
 }
 
 async function readDirectory(dir: string, kind?: BlockKind): Promise<BlockDirectory> {
-  const approve = async (real: string): Promise<void> => await approveBuild(UNATTENDED, real, 'packages')
-  return await readBlockWithPackages(dir, kind, UNATTENDED.say, approve).catch(async (error: unknown) => {
+  return await readBlockDir(UNATTENDED, dir, kind).catch(async (error: unknown) => {
     const blockDir = await readBlock(dir, kind)
     warnOfBuild(error)
     return blockDir

@@ -16,11 +16,7 @@ export async function createTemplateFile(path: string, template: object): Promis
       remedy: 'choose another file with --out'
     })
   })
-  try {
-    await file.writeFile(`${JSON.stringify(template, undefined, 2)}\n`)
-  } finally {
-    await file.close()
-  }
+  await file.writeFile(`${JSON.stringify(template, undefined, 2)}\n`).finally(async () => await file.close())
   return path
 }
 

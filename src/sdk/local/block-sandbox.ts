@@ -267,10 +267,8 @@ async function openContainerExecutor(
   block: Block,
   { dir: blockDir, images }: RunnerOptions
 ): Promise<OpenExecutor> {
-  const {
-    name,
-    platform_config: { container }
-  } = block.manifest
+  const { name } = block.manifest
+  const { container } = block.manifest.platform_config
   if (container === undefined || container === '')
     throw new NightshiftError('NS_E_MANIFEST_INVALID', `${name} runs in a container but names no image`, {
       remedy: 'set platform_config.container in its manifest.json'

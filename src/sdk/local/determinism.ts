@@ -1,3 +1,4 @@
+import { buffer } from 'node:stream/consumers'
 import { mkdtemp } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -16,7 +17,7 @@ import { createScratchDirectory } from '../../fs/scratch-directory.ts'
 import { cacheDirectory } from '../../util/paths.ts'
 import type { BlockSandbox, SandboxResult, SandboxRun } from './block-sandbox.ts'
 import type { Frontend } from '../frontend.ts'
-import { fileBytes, openChecked } from '../../fs/read-file.ts'
+import { fileBytes } from '../../fs/read-file.ts'
 import { copyResult, ensureOutputSubdir } from '../results/result-directory.ts'
 import { haveSameBytes, type KeptRun, withRunComparer } from './compare-runs.ts'
 import {
@@ -31,6 +32,7 @@ import { type CompareRules, relativeSize } from '../../model/comparison.ts'
 import { EXACT_RULES } from '../../model/proposed-rules.ts'
 import type { MachineVariant } from './machine-variants.ts'
 import { describeDifference } from '../../model/difference-text.ts'
+import type { FileRef } from '../../model/files.ts'
 
 /** The outcome of running a block repeatedly on the same input. */
 interface RepeatedRuns {
@@ -65,9 +67,7 @@ export async function runRepeatedly(
   variants: readonly MachineVariant[] = []
 ): Promise<RepeatedRuns> {
   const { out, onLog: _, ...quiet } = given
-  if (out !== undefined) {
-    await ensureOutputSubdir(out, '.')
-  }
+  if (out !== undefined) await ensureOutputSubdir(out, '.')
   // Not inside `out`: another user could swap in one of this user's directories and have it removed.
   const scratch = await createScratchDirectory(join(cacheDirectory(), 'tried')).catch(
     // In a container the user may have no home directory.
@@ -218,8 +218,7 @@ async function differencesOf([first, ...others]: readonly KeptRun[]): Promise<re
         path,
         a === undefined || b === undefined
           ? 'exists in some runs only: name result files after CHUNK_NUMBER, not random values or the time'
-          : 'differs, probably in ' +
-              likelyCause(await readPrefix(first.dir, a), await readPrefix(other.dir, b), Date.now() / 1000)
+          : 'differs, probably in ' + likelyCause(await headOf(first, a), await headOf(other, b), Date.now() / 1000)
       )
     }
   }
@@ -232,15 +231,8 @@ async function differencesOf([first, ...others]: readonly KeptRun[]): Promise<re
 /** This much of each file is searched for a cause. */
 const SEARCHED_BYTES = 256 * 1024
 
-async function readPrefix(dir: string, file: { readonly path: string }): Promise<Uint8Array> {
-  const handle = await openChecked(pathIn(dir, file))
-  try {
-    const { buffer, bytesRead } = await handle.read(Buffer.alloc(SEARCHED_BYTES), 0, SEARCHED_BYTES, 0)
-    return buffer.subarray(0, bytesRead)
-  } finally {
-    await handle.close()
-  }
-}
+const headOf = async ({ dir }: KeptRun, file: FileRef): Promise<Buffer> =>
+  await buffer(fileBytes(pathIn(dir, file), { end: SEARCHED_BYTES - 1 }))
 
 export function notDeterministic(manifest: Manifest, problems: readonly string[], runs: number): NightshiftError {
   const { name, version, determinism } = manifest

@@ -39,10 +39,7 @@ export async function testExample(frontend: Frontend, dir: BlockDirectory, clien
     memoryMiB,
     allowProcessIsolation: false,
     images: client && importedImages(client)
-  }).catch((error: unknown) => {
-    notTested(errorMessage(error))
-    return undefined
-  })
+  }).catch((error: unknown) => notTested(errorMessage(error)))
   if (sandbox === undefined) return
   try {
     const given = { params: example.params, input: exampleInput(example) }

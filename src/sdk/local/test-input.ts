@@ -1,3 +1,4 @@
+import { buffer } from 'node:stream/consumers'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -60,18 +61,13 @@ async function openJobChunk(
   { data, input }: TestSource
 ): Promise<TestInput> {
   const [, id, index] = /^([^/]+)\/(\d+)$/.exec(name) ?? []
-  if (kind !== 'app' || id === undefined || input !== undefined)
-    throw new NightshiftError(
-      'NS_E_USAGE',
-      kind !== 'app'
-        ? '--chunk is for apps: an engine is given the whole job'
-        : input !== undefined
-          ? '--chunk and --input both name the data'
-          : `"${name}" is not a chunk`,
-      { remedy: 'name a job and one of its chunks, as in --chunk j-abcd/3' }
-    )
+  const refusal = (why: string): NightshiftError =>
+    new NightshiftError('NS_E_USAGE', why, { remedy: 'name a job and one of its chunks, as in --chunk j-abcd/3' })
+  if (kind !== 'app') throw refusal('--chunk is for apps: an engine is given the whole job')
+  if (input !== undefined) throw refusal('--chunk and --input both name the data')
+  if (id === undefined) throw refusal(`"${name}" is not a chunk`)
   const client = await findCoordinator(data)
-  const chunk = await client.jobs.chunk(id ?? '', Number(index))
+  const chunk = await client.jobs.chunk(id, Number(index))
   const { environment, allowWasm, timeoutMs } = chunk
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-chunk-'))
   const close = async (): Promise<void> => await rm(dir, { recursive: true, force: true })
@@ -103,9 +99,7 @@ async function inputFiles(kind: BlockKind, files: readonly SourceFile[]): Promis
   if (kind !== 'assembler' && files.length === 0) return [{ path: 'data.bin', size: 0, content: new Uint8Array() }]
   return await Promise.all(
     files.map(async file => {
-      const parts: Uint8Array[] = []
-      for await (const part of file.open()) parts.push(part)
-      const content = Buffer.concat(parts)
+      const content = await buffer(file.open())
       return { path: kind === 'app' ? 'data.bin' : file.path, size: content.length, content }
     })
   )

@@ -61,12 +61,8 @@ export class PoolWorkDirectory {
       const start = Math.max(0, (await stat(file)).size - LOG_TAIL_BYTES)
       const log = await text(createReadStream(file, { start, end: start + LOG_TAIL_BYTES }))
       const lines = log.split('\n').filter(line => !line.startsWith(INFO_LINE))
-      const tail = oneLine(
-        lines
-          .slice(start > 0 ? 1 : 0)
-          .map(logLineText)
-          .join('\n')
-      )
+      const whole = start > 0 ? lines.slice(1) : lines
+      const tail = oneLine(whole.map(logLineText).join('\n'))
       return tail === '' ? `${file} shows no error` : `${file} ends with: ${tail}`
     } catch {
       return `it wrote no log; if compute nodes cannot write to ${this.path}, add the pool with --work-dir`

@@ -43,11 +43,9 @@ export async function checkOpenFiles(pid: number | undefined): Promise<readonly 
 
 /** The fields of `GET /v1/computing/reachability` used here. */
 export interface DialResult extends Pick<Reachability, 'dialable'> {
-  readonly addresses?: readonly {
-    readonly address: string
-    readonly dialable: boolean | 'unknown'
+  readonly addresses?: readonly (Pick<Reachability['addresses'][number], 'address' | 'dialable'> & {
     readonly reason?: string
-  }[]
+  })[]
   readonly relay?: unknown
 }
 
@@ -123,23 +121,12 @@ export function medianValue(values: readonly number[]): number | undefined {
   return [...values].sort((a, b) => a - b)[Math.floor(values.length / 2)]
 }
 
-export function checkCoordinator({
-  condition,
-  workers,
-  away,
-  sharedAddress
-}: ReturnType<CoordinatorAccess['status']>): readonly Finding[] {
+export function checkCoordinator(status: ReturnType<CoordinatorAccess['status']>): readonly Finding[] {
+  const { condition, workers, away, sharedAddress } = status
+  const remedy = 'if no other process has the newer ledger: "nightshift ledger adopt-receipts"'
   return [
     ...away.map(machine => checkAway(machine, Date.now())),
-    ...(condition === undefined
-      ? []
-      : [
-          broken(
-            condition.code,
-            condition.text,
-            'if no other process has the newer ledger: "nightshift ledger adopt-receipts"'
-          )
-        ]),
+    ...(condition === undefined ? [] : [broken(condition.code, condition.text, remedy)]),
     ...(sharedAddress === undefined
       ? []
       : [note('SHARED_ADDRESS', sharedAddressText(sharedAddress), sharedAddressRemedy(sharedAddress))]),
