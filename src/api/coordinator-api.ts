@@ -13,7 +13,7 @@ import type { NodeService } from '../node/node-service.ts'
 import type { Logger } from '../util/logger.ts'
 import { PACKAGE_ROOT } from '../util/program-files.ts'
 import { apiDocsRoutes, baseDocsRoutes, OPENAPI_DOCUMENT } from './openapi.ts'
-import { coordinatorMetrics } from './metrics.ts'
+import { coordinatorMetrics, sendMetrics } from './metrics.ts'
 import { isSignedUrlRoute, rateLimits } from './rate-limits.ts'
 import { accountRoutes } from './routes/accounts.ts'
 import { blockRoutes } from './routes/blocks.ts'
@@ -198,11 +198,8 @@ function usesResources({ method, routeOptions: { url = '' } }: FastifyRequest): 
 /** Serves a liveness probe, and metrics at Prometheus's default path. */
 function monitoringRoutes(server: FastifyInstance, service: NodeService): void {
   server.get('/healthz', { config: { isPublic: true, rateLimit: false }, schema: { hide: true } }, async () => 'ok')
-  const config = { isForAdmins: true, isForMonitoring: true }
-  server.get('/metrics', { config, schema: { hide: true } }, async (_, reply) => {
-    const metrics = coordinatorMetrics(service)
-    return await reply.header('content-type', metrics.contentType).send(await metrics.metrics())
-  })
+  const options = { config: { isForAdmins: true, isForMonitoring: true }, schema: { hide: true } }
+  server.get('/metrics', options, async (_, reply) => await sendMetrics(reply, coordinatorMetrics(service)))
 }
 
 function dashboardAccess({ sessions, people, coordinator }: NodeService): DashboardAccess {

@@ -1,4 +1,3 @@
-import { readFileSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isAlive, processMark } from '../runtime/processes.ts'
@@ -9,7 +8,7 @@ import { removeFile } from '../fs/remove-tree.ts'
 import { isObject, tryParseJson } from '../util/json.ts'
 import { configDirectory } from '../util/paths.ts'
 import { readStateFile } from '../fs/read-file.ts'
-import { readBootId } from '../util/try-read.ts'
+import { readBootId, tryReadText } from '../util/try-read.ts'
 
 /** The URL and token of a node's HTTP API. */
 export interface Endpoint {
@@ -131,7 +130,7 @@ function contactIn(value: unknown, file: string): Contact {
  */
 export function hasStopped({ pid, boot, mark, file, token }: Endpoint): boolean {
   if (pid === undefined) return false
-  if (file !== undefined && !tokenIn(file, token)) return true
+  if (file !== undefined && tryReadText(file)?.includes(JSON.stringify(token)) !== true) return true
   const now = readBootId()
   if (boot !== undefined && now !== undefined && boot !== now) return true
   // Another OS user can force PID reuse, even so that this command gets the node's PID.
@@ -143,14 +142,6 @@ export function hasStopped({ pid, boot, mark, file, token }: Endpoint): boolean 
     const { code } = error as NodeJS.ErrnoException
     // Only the node's user can read the file, so EPERM means that the PID was reused.
     return code === 'ESRCH' || (code === 'EPERM' && process.platform !== 'win32')
-  }
-}
-
-function tokenIn(file: string, token: string): boolean {
-  try {
-    return readFileSync(file, 'utf8').includes(JSON.stringify(token))
-  } catch {
-    return false
   }
 }
 

@@ -1,3 +1,4 @@
+import type { FastifyReply } from 'fastify'
 import { collectDefaultMetrics, Gauge, Registry } from 'prom-client'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { MIB } from '../model/units.ts'
@@ -5,15 +6,14 @@ import type { WorkerNode } from '../node/worker-handle.ts'
 import type { Logger } from '../util/logger.ts'
 import type { NodeService } from '../node/node-service.ts'
 import { createServer, listenAtHost, requireLocalHostHeader } from './server.ts'
-
-let processRegistry: Registry | undefined
+import { once } from '../util/once.ts'
 
 /** Process metrics. Collection cannot be stopped, so all nodes in the process share one registry. */
-export function processMetrics(): Registry {
-  if (processRegistry === undefined)
-    collectDefaultMetrics({ register: (processRegistry = new Registry()), prefix: 'nightshift_' })
-  return processRegistry
-}
+export const processMetrics = once(() => {
+  const register = new Registry()
+  collectDefaultMetrics({ register, prefix: 'nightshift_' })
+  return register
+})
 
 /** One value, or one for each label. */
 type GaugeValue = number | Iterable<readonly [label: string, value: number]>
@@ -97,6 +97,10 @@ export function workerMetrics(node: WorkerNode): Registry {
   })
 }
 
+export async function sendMetrics(reply: FastifyReply, registry: Registry): Promise<FastifyReply> {
+  return await reply.header('content-type', registry.contentType).send(await registry.metrics())
+}
+
 /** Address of the unauthenticated Prometheus listener. */
 export interface MetricsAddress {
   readonly host: string
@@ -111,10 +115,7 @@ export async function serveMetrics(
 ): Promise<() => Promise<void>> {
   const server = createServer('metrics page', log)
   server.addHook('onRequest', requireLocalHostHeader)
-  server.get(
-    '/metrics',
-    async (_, reply) => await reply.header('content-type', registry.contentType).send(await registry.metrics())
-  )
+  server.get('/metrics', async (_, reply) => await sendMetrics(reply, registry))
   try {
     await listenAtHost(server, host, port)
   } catch (error) {

@@ -1,18 +1,20 @@
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { VERSION } from '../util/program-files.ts'
+import { once } from '../util/once.ts'
+
+const OPEN = { schema: { hide: true }, config: { isPublic: true } }
 
 /** Serves the version and the OpenAPI document of one base path. */
 export function baseDocsRoutes(server: FastifyInstance, base: string): void {
-  const open = { schema: { hide: true }, config: { isPublic: true } }
   const [major = 0, minor = 0] = VERSION.split('.').map(Number)
-  server.get(`/v1/${base}/info`, open, async () => ({ version: { major, minor, tag: VERSION }, notices: [] }))
+  server.get(`/v1/${base}/info`, OPEN, async () => ({ version: { major, minor, tag: VERSION }, notices: [] }))
   const describe = (): object => {
     const document = server.swagger()
     const paths = Object.entries(document.paths ?? {}).filter(([path]) => path.startsWith(`/v1/${base}/`))
     return { ...document, paths: Object.fromEntries(paths) }
   }
-  server.get(`/v1/${base}/docs/swagger.json`, open, cachedJson(describe))
-  server.get(`/v1/${base}/docs/`, open, async (_, reply) => await reply.redirect('/docs'))
+  server.get(`/v1/${base}/docs/swagger.json`, OPEN, cachedJson(describe))
+  server.get(`/v1/${base}/docs/`, OPEN, async (_, reply) => await reply.redirect('/docs'))
 }
 
 /** Swagger UI. */
@@ -35,23 +37,16 @@ const PAGE = `<!doctype html>
 const PAGE_SCRIPT = `SwaggerUIBundle({ url: '/docs/openapi.json', dom_id: '#page' })`
 
 export function apiDocsRoutes(server: FastifyInstance): void {
-  const open = { schema: { hide: true }, config: { isPublic: true } }
-  server.get('/docs', open, async (_, reply) => await reply.type('text/html').send(PAGE))
-  server.get('/docs/page.js', open, async (_, reply) => await reply.type('text/javascript').send(PAGE_SCRIPT))
-  server.get(
-    '/docs/openapi.json',
-    open,
-    cachedJson(() => server.swagger())
-  )
+  server.get('/docs', OPEN, async (_, reply) => await reply.type('text/html').send(PAGE))
+  server.get('/docs/page.js', OPEN, async (_, reply) => await reply.type('text/javascript').send(PAGE_SCRIPT))
+  const document = cachedJson(() => server.swagger())
+  server.get('/docs/openapi.json', OPEN, document)
 }
 
 /** Caches a constant response, since anonymous clients can request it without limit. */
 function cachedJson(make: () => object): (request: FastifyRequest, reply: FastifyReply) => Promise<FastifyReply> {
-  let response: Buffer | undefined
-  return async (_, reply) => {
-    response ??= Buffer.from(JSON.stringify(make()))
-    return await reply.type('application/json').send(response)
-  }
+  const response = once(() => Buffer.from(JSON.stringify(make())))
+  return async (_, reply) => await reply.type('application/json').send(response())
 }
 
 /** The OpenAPI document, without its paths. */

@@ -7,8 +7,6 @@ import type { Service } from '../service/service.ts'
 import { signedFileUrls, type Signed } from './routes/signed-urls.ts'
 import { credentialOf, isPublicAsset, isSameToken } from './server.ts'
 
-/** Per user. Requests with the local token are exempt. */
-const REQUESTS_PER_MINUTE = LIMITS.requestsPerMinute
 /** A proxy may forward arbitrary text as the client address. */
 const ADDRESS_CHARS = 64
 
@@ -36,7 +34,7 @@ export function rateLimits(service: Service, localToken: string): RateLimitPlugi
   return {
     global: true,
     hook: 'preValidation',
-    max: request => (userOf(request) === undefined ? LIMITS.anonymousRequestsPerMinute : REQUESTS_PER_MINUTE),
+    max: request => (userOf(request) === undefined ? LIMITS.anonymousRequestsPerMinute : LIMITS.requestsPerMinute),
     timeWindow: '1 minute',
     // User ids contain no spaces, so keys cannot collide. Cloned, as a sliced string retains the whole header.
     keyGenerator: request =>

@@ -4,6 +4,7 @@ import { loadIdentity } from '../network/identity.ts'
 import { startWorker } from '../node/worker-node.ts'
 import { ensurePrivateDirectory } from '../fs/private-directory.ts'
 import { serveCoordinator, type ServedCoordinator, type ServedCoordinatorOptions } from './coordinator.ts'
+import { pick } from '../util/pick.ts'
 
 const CONNECT_MS = 10_000
 const POLL_MS = 5
@@ -13,20 +14,14 @@ const POLL_MS = 5
  * loading the program, which then happens once. The worker has no HTTP API; its data lies beside the coordinator's.
  */
 export async function serveStandalone(options: ServedCoordinatorOptions, slots: number): Promise<ServedCoordinator> {
-  const { listen, mdns, profile, reach, containers, allowProcessIsolation = false, log } = options
   const dataDir = join(dirname(options.dataDir), 'worker-1')
   await ensurePrivateDirectory(dataDir)
   const { peerId } = await loadIdentity(dataDir)
   const coordinator = await serveCoordinator({ ...options, own: [peerId], beside: [{ peer: peerId, dataDir }] })
   try {
     const worker = await startWorker({
-      listen,
-      mdns,
-      profile,
-      reach,
-      containers,
-      allowProcessIsolation,
-      log,
+      ...pick(options, ['listen', 'mdns', 'profile', 'reach', 'containers', 'log']),
+      allowProcessIsolation: options.allowProcessIsolation ?? false,
       dataDir,
       slots,
       peers: coordinator.addresses,

@@ -49,7 +49,8 @@ async function* withHeartbeats<T>(
     yield beat
     for (;;) {
       const next = iterator.next()
-      while (!(await settlesSoon(next))) yield beat
+      const settled = next.then(() => true)
+      while (!(await raceTimeout(settled, STREAM_HEARTBEAT_MS, false))) yield beat
       const result = await next
       if (result.done === true) return
       yield text(result.value)
@@ -57,10 +58,4 @@ async function* withHeartbeats<T>(
   } finally {
     await iterator.return?.()
   }
-}
-
-/** Whether the promise settles within one heartbeat interval. */
-async function settlesSoon(promise: Promise<unknown>): Promise<boolean> {
-  const settled = promise.then(() => true)
-  return await raceTimeout(settled, STREAM_HEARTBEAT_MS, false)
 }

@@ -1,4 +1,4 @@
-import { Type } from '@sinclair/typebox'
+import { type Static, Type } from '@sinclair/typebox'
 import type { FastifyInstance } from 'fastify'
 import { payeeOf } from '../compat/bank/worker.ts'
 import { legacyWorkerRoutes } from '../compat/http/worker.ts'
@@ -16,7 +16,7 @@ import { taggedRoutes } from './routes/common-schemas.ts'
 import { ownerRoutes } from './routes/owner.ts'
 import { dashboardRoutes } from './routes/dashboard.ts'
 import { dashboardSessionRoutes } from './routes/sessions.ts'
-import { type MetricsAddress, serveMetrics, workerMetrics } from './metrics.ts'
+import { type MetricsAddress, sendMetrics, serveMetrics, workerMetrics } from './metrics.ts'
 
 /** Limit for a timed pause. */
 const MAX_PAUSE_MS = 366 * 86_400_000
@@ -49,16 +49,7 @@ export async function serveWorker(options: ServedWorkerOptions): Promise<WorkerN
     closers.push(api.close)
     if (options.metrics !== undefined)
       closers.push(await serveMetrics(options.metrics, workerMetrics(node), options.log))
-    return {
-      ...node,
-      close: async ending => {
-        try {
-          await node.close(ending)
-        } finally {
-          await close()
-        }
-      }
-    }
+    return { ...node, close: async ending => await node.close(ending).finally(close) }
   } catch (error) {
     await close()
     await node.close({ drain: false })
@@ -112,36 +103,18 @@ function workerRoutes(server: FastifyInstance, node: WorkerNode): void {
   server.get('/v1/wallet/coordinators', async () => ({ worker: node.peerId, coordinators: node.coordinatorAccounts() }))
   server.get('/v1/owner/auctions', async () => ({ worker: node.peerId, auctions: node.auctions() }))
   server.get('/v1/computing/peers', async () => ({ peers: node.introductions() }))
-  server.get('/metrics', async (_, reply) => {
-    const metrics = workerMetrics(node)
-    return await reply.header('content-type', metrics.contentType).send(await metrics.metrics())
-  })
-  server.post<{ Body: { forMs?: number; release: boolean } }>(
+  server.get('/metrics', async (_, reply) => await sendMetrics(reply, workerMetrics(node)))
+  const after = async (change: Promise<unknown>): Promise<ServedWorkerStatus> => await change.then(status)
+  server.post<{ Body: Static<typeof PauseSchema> }>(
     '/v1/owner/pause',
     { schema: { body: PauseSchema } },
     async ({ body: { forMs, release } }) => {
-      await node.setOwnerCommand({
-        kind: 'pause',
-        release,
-        ...(forMs === undefined ? {} : { until: Date.now() + forMs })
-      })
-      return status()
+      const timed = forMs === undefined ? {} : { until: Date.now() + forMs }
+      return await after(node.setOwnerCommand({ kind: 'pause', release, ...timed }))
     }
   )
-  server.post('/v1/owner/resume', async () => {
-    await node.setOwnerCommand(null)
-    return status()
-  })
-  server.post('/v1/owner/finish', async () => {
-    await node.setOwnerCommand({ kind: 'finish' })
-    return status()
-  })
-  server.post('/v1/owner/lending/reload', async () => {
-    await node.reloadLending()
-    return status()
-  })
-  server.post('/v1/owner/drain', async () => {
-    await node.drain()
-    return status()
-  })
+  server.post('/v1/owner/resume', async () => await after(node.setOwnerCommand(null)))
+  server.post('/v1/owner/finish', async () => await after(node.setOwnerCommand({ kind: 'finish' })))
+  server.post('/v1/owner/lending/reload', async () => await after(node.reloadLending()))
+  server.post('/v1/owner/drain', async () => await after(node.drain()))
 }

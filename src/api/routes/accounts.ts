@@ -5,8 +5,9 @@ import { OWNER } from '../../service/users.ts'
 import type { ApiKey, User, Secret } from '../../service/records.ts'
 import { SECRET_TYPES } from '../../service/secrets.ts'
 import type { Service } from '../../service/service.ts'
-import { ById, DONE, GenericResponse, Time, timeOf, type Routes } from './common-schemas.ts'
+import { about, ById, DONE, done, forAdmins, GenericResponse, type Routes, Time, timeOf } from './common-schemas.ts'
 import { credentialOf } from '../server.ts'
+import { pick } from '../../util/pick.ts'
 
 const Id = Type.String({ pattern: '^[A-Za-z0-9][A-Za-z0-9_.-]{0,63}$' })
 const Name = Type.String({ minLength: 1, maxLength: 200 })
@@ -87,34 +88,27 @@ const KeySchema = Type.Object({
 })
 export type KeyView = Static<typeof KeySchema>
 
-const publishedKey = ({
-  id,
-  name,
-  issuedAt,
-  expiresAt,
-  userId,
-  revoked,
-  scope,
-  hash
-}: ApiKey): Static<typeof KeySchema> => ({
-  id,
-  name,
-  issuedAt: timeOf(issuedAt),
-  expiresAt: timeOf(expiresAt),
-  userId,
-  revoked: revoked === true,
-  scope,
-  fingerprint: hash.slice(0, 16)
+const publishedKey = (key: ApiKey): KeyView => ({
+  id: key.id,
+  name: key.name,
+  issuedAt: timeOf(key.issuedAt),
+  expiresAt: timeOf(key.expiresAt),
+  userId: key.userId,
+  revoked: key.revoked === true,
+  scope: key.scope,
+  fingerprint: key.hash.slice(0, 16)
 })
 
 function tokenRoutes(server: Routes, { people }: Service): void {
   const Body = Type.Object({ apiKey: Type.String({ minLength: 1, maxLength: 256 }) })
   server.post(
     '/access_token',
-    {
-      config: { isPublic: true, rateLimit: { max: 60 } },
-      schema: { summary: 'Get an access token for an API key', security: [], body: Body, response: TokenReply }
-    },
+    about('Get an access token for an API key', {
+      security: [],
+      body: Body,
+      response: TokenReply,
+      config: { isPublic: true, rateLimit: { max: 60 } }
+    }),
     async ({ body }) => {
       const { token, expiresInSeconds } = await people.signIn(body.apiKey)
       return { token, expiresIn: String(expiresInSeconds), scope: '' }
@@ -122,17 +116,12 @@ function tokenRoutes(server: Routes, { people }: Service): void {
   )
   server.post(
     '/signout',
-    { schema: { summary: 'Revoke this access token', response: GenericResponse } },
-    async request => {
-      await people.signOut(credentialOf(request))
-      return DONE
-    }
+    about('Revoke this access token', { response: GenericResponse }),
+    async request => await done(people.signOut(credentialOf(request)))
   )
   server.get(
     '/skip',
-    {
-      schema: { summary: 'Redirect target for a signed-in user', response: Type.Object({ redirectTo: Type.String() }) }
-    },
+    about('Redirect target for a signed-in user', { response: Type.Object({ redirectTo: Type.String() }) }),
     async ({ protocol, host }) => ({ redirectTo: `${protocol}://${host}/` })
   )
   for (const url of ['/signin', '/authenticate'])
@@ -146,13 +135,7 @@ function tokenRoutes(server: Routes, { people }: Service): void {
   })
   server.get(
     '/api_keys',
-    {
-      schema: {
-        summary: 'Your API keys',
-        querystring: KeyQuery,
-        response: Type.Object({ apiKeys: Type.Array(KeySchema) })
-      }
-    },
+    about('Your API keys', { querystring: KeyQuery, response: Type.Object({ apiKeys: Type.Array(KeySchema) }) }),
     async ({ user, query }) => {
       const keys = query.everybody === true && user.role === 'admin' ? people.keys() : people.keysOf(user.id)
       return { apiKeys: keys.map(publishedKey) }
@@ -168,15 +151,13 @@ function tokenRoutes(server: Routes, { people }: Service): void {
   })
   server.post(
     '/api_key',
-    {
-      schema: {
-        summary: 'Create an API key. It is shown only here',
-        body: NewKey,
-        response: Type.Object({ apiKey: Type.String(), id: Type.String(), key: KeySchema })
-      }
-    },
+    about('Create an API key. It is shown only here', {
+      body: NewKey,
+      response: Type.Object({ apiKey: Type.String(), id: Type.String(), key: KeySchema })
+    }),
     async ({ user, keyId, body: { name, expiresIn, scope, userId = user.id } }) => {
-      if (userId !== user.id) requireAdmin(user, 'make keys for others')
+      if (userId !== user.id && user.role !== 'admin')
+        throw new NightshiftError('NS_E_FORBIDDEN', 'only administrators may make keys for others')
       // The owner's apps are more privileged than an administrator's.
       if (userId === OWNER && user.id !== OWNER)
         throw new NightshiftError('NS_E_FORBIDDEN', 'only the owner of the coordinator makes keys for themselves', {
@@ -189,11 +170,8 @@ function tokenRoutes(server: Routes, { people }: Service): void {
   )
   server.post(
     '/api_keys/:id/revoke',
-    { schema: { summary: 'Revoke an API key', params: ById, response: GenericResponse } },
-    async ({ user, params }) => {
-      await people.revokeKey(user, params.id)
-      return DONE
-    }
+    about('Revoke an API key', { params: ById, response: GenericResponse }),
+    async ({ user, params }) => await done(people.revokeKey(user, params.id))
   )
 }
 
@@ -225,13 +203,7 @@ export type SecretView = ReturnType<typeof publishedSecret>
 function secretRoutes(server: Routes, { secrets }: Service): void {
   server.post(
     '/secrets',
-    {
-      schema: {
-        summary: 'Store credentials for a data source or destination',
-        body: SecretInput,
-        response: GenericResponse
-      }
-    },
+    about('Store credentials for a data source or destination', { body: SecretInput, response: GenericResponse }),
     async ({ user, body: { secret, secretKey } }) => {
       const { expiresAt, name = secret.id, accessKey = '', params = {}, ...rest } = secret
       const ends = expiresAt === undefined ? {} : { expiresAt: Date.parse(expiresAt) }
@@ -241,21 +213,15 @@ function secretRoutes(server: Routes, { secrets }: Service): void {
   )
   server.get(
     '/secrets',
-    {
-      schema: {
-        summary: 'Your secrets, without their secret keys',
-        querystring: Type.Object({ secretType: Type.Optional(Type.String()) })
-      }
-    },
+    about('Your secrets, without their secret keys', {
+      querystring: Type.Object({ secretType: Type.Optional(Type.String()) })
+    }),
     async ({ user, query }) => ({ secrets: (await secrets.list(user.id, query.secretType)).map(publishedSecret) })
   )
   server.delete(
     '/secrets/:type/:id',
-    { schema: { summary: 'Delete a secret', params: SecretPath, response: GenericResponse } },
-    async ({ user, params }) => {
-      await secrets.delete(user.id, params.type, params.id)
-      return DONE
-    }
+    about('Delete a secret', { params: SecretPath, response: GenericResponse }),
+    async ({ user, params }) => await done(secrets.delete(user.id, params.type, params.id))
   )
 }
 
@@ -272,70 +238,51 @@ const Profile = Type.Object(
 )
 const Limit = Type.Optional(Type.Union([Type.String({ pattern: BYC_PATTERN.source }), Type.Null()]))
 const Role = Type.Union([Type.Literal('admin'), Type.Literal('member')])
-const NewUser = Type.Object({
-  id: Id,
+const UserFields = {
   name: Type.Optional(Name),
   email: Type.Optional(Type.String({ maxLength: 320 })),
   role: Type.Optional(Role),
   monthlyLimit: Limit
-})
-const UserChange = Type.Object({
-  name: Type.Optional(Name),
-  email: Type.Optional(Type.String({ maxLength: 320 })),
-  role: Type.Optional(Role),
-  monthlyLimit: Limit,
-  disabled: Type.Optional(Type.Boolean())
-})
+}
+const NewUser = Type.Object({ id: Id, ...UserFields })
+const UserChange = Type.Object({ ...UserFields, disabled: Type.Optional(Type.Boolean()) })
 
 function userRoutes(server: Routes, service: Service): void {
   const { people } = service
   const { ledger } = service.coordinator
   const One = Type.Object({ user: UserSchema })
-  server.get('/user', { schema: { summary: 'The current user', response: One } }, async ({ user }) => ({
+  server.get('/user', about('The current user', { response: One }), async ({ user }) => ({
     user: publishedUser(user, service)
   }))
   server.route({
     method: ['PATCH', 'POST'],
     url: '/user',
     schema: { summary: 'Update your profile', body: Profile, response: One },
-    handler: async ({ user, body: { firstName, lastName, email, contactInfo } }) => {
-      const profile = { ...user.profile, ...definedFields({ firstName, lastName, contactInfo }) }
-      return {
-        user: publishedUser(await people.changeUser(user.id, { profile, ...definedFields({ email }) }), service)
-      }
+    handler: async ({ user, body }) => {
+      const profile = { ...user.profile, ...pick(body, ['firstName', 'lastName', 'contactInfo']) }
+      return { user: publishedUser(await people.changeUser(user.id, { profile, ...pick(body, ['email']) }), service) }
     }
   })
   server.get(
     '/users',
-    {
-      config: { isForAdmins: true },
-      schema: { summary: 'All users', response: Type.Object({ users: Type.Array(UserSchema) }) }
-    },
+    forAdmins('All users', { response: Type.Object({ users: Type.Array(UserSchema) }) }),
     async () => ({ users: people.users().map(user => publishedUser(user, service)) })
   )
-  server.post(
-    '/users',
-    { config: { isForAdmins: true }, schema: { summary: 'Add a user', body: NewUser, response: One } },
-    async ({ body: { id, name, email, role = 'member', monthlyLimit } }) => {
-      const user = await people.addUser({ id, role, ...definedFields({ name, email }) })
-      await ledger.limitUser(user.id, monthlyLimit ?? undefined)
-      return { user: publishedUser(user, service) }
-    }
-  )
+  server.post('/users', forAdmins('Add a user', { body: NewUser, response: One }), async ({ body }) => {
+    const user = await people.addUser({ id: body.id, role: body.role ?? 'member', ...pick(body, ['name', 'email']) })
+    await ledger.limitUser(user.id, body.monthlyLimit ?? undefined)
+    return { user: publishedUser(user, service) }
+  })
   server.patch(
     '/users/:id',
-    {
-      config: { isForAdmins: true },
-      schema: {
-        summary: 'Change a user: role, limit, or whether they may sign in',
-        params: ById,
-        body: UserChange,
-        response: One
-      }
-    },
-    async ({ user: by, params, body: { name, email, role, monthlyLimit, disabled } }) => {
+    forAdmins('Change a user: role, limit, or whether they may sign in', {
+      params: ById,
+      body: UserChange,
+      response: One
+    }),
+    async ({ user: by, params, body: { monthlyLimit, disabled, ...fields } }) => {
       const change = {
-        ...definedFields({ name, email, role }),
+        ...pick(fields, ['name', 'email', 'role']),
         ...(disabled === undefined ? {} : { disabled: disabled ? (true as const) : undefined })
       }
       const user = await people.changeUser(params.id, change, by)
@@ -343,13 +290,4 @@ function userRoutes(server: Routes, service: Service): void {
       return { user: publishedUser(user, service) }
     }
   )
-}
-
-/** Drops undefined fields. */
-function definedFields<T extends object>(fields: T): { [K in keyof T]?: Exclude<T[K], undefined> } {
-  return Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined)) as never
-}
-
-function requireAdmin(user: User, what: string): void {
-  if (user.role !== 'admin') throw new NightshiftError('NS_E_FORBIDDEN', `only administrators may ${what}`)
 }

@@ -21,16 +21,19 @@ import { deadline } from '../../util/deadline.ts'
 import { clientDisconnectSignal, allowLargeBodies } from '../server.ts'
 import { ReadQueues } from '../user-queues.ts'
 import {
+  about,
+  AnyObjectSchema,
   ById,
   DONE,
-  AnyObjectSchema,
+  done,
   GenericResponse,
+  paged,
   PageQuery,
   Pagination,
-  paged,
-  timeOf,
-  type Routes
+  type Routes,
+  timeOf
 } from './common-schemas.ts'
+import { pick } from '../../util/pick.ts'
 
 const Archive = Type.Object({
   data: Type.String({ minLength: 1, description: 'base64 of a tar of the directory' }),
@@ -122,19 +125,15 @@ export const PushedBlockSchema = Type.Object({
 export async function withFilesStored(
   content: ContentAccess,
   user: User,
-  { block: { manifest, files, paramsSchema }, credentials, open }: BlockDirectory,
+  directory: BlockDirectory,
   gone?: AbortSignal
 ): Promise<Omit<PushedBlock, 'register'>> {
-  for (const file of files) {
+  const { block, open } = directory
+  for (const file of block.files) {
     gone?.throwIfAborted()
     await content.upload(user.id, open(file), { maxBytes: file.size, signal: deadline(STORE_MS) })
   }
-  return {
-    manifest,
-    files,
-    ...(paramsSchema === undefined ? {} : { paramsSchema }),
-    ...(credentials === undefined ? {} : { credentials })
-  }
+  return { ...pick(block, ['manifest', 'files', 'paramsSchema']), ...pick(directory, ['credentials']) }
 }
 
 /**
@@ -175,18 +174,15 @@ export function blockRoutes(server: Routes, service: Service): void {
   allowLargeBodies(server)
   server.post(
     '/blocks',
-    {
-      schema: {
-        summary: 'Create a block from files uploaded to /v1/computing/content',
-        body: PushedBlockSchema,
-        response: Type.Object({ hash: Type.String(), tag: Type.String() })
-      }
-    },
+    about('Create a block from files uploaded to /v1/computing/content', {
+      body: PushedBlockSchema,
+      response: Type.Object({ hash: Type.String(), tag: Type.String() })
+    }),
     async request => await catalog.push(request.user, request.body, people.accessCheck(request))
   )
   server.get(
     '/blocks/:tag',
-    { schema: { summary: 'An app or engine with its manifest and files', params: ByTag } },
+    about('An app or engine with its manifest and files', { params: ByTag }),
     async ({ user, params }) => await catalog.get(user, params.tag)
   )
   kindRoutes(server, service, 'apps')
@@ -212,10 +208,7 @@ function kindRoutes(
 
   server.post(
     `/${kind}`,
-    {
-      bodyLimit: ARCHIVE_BYTES,
-      schema: { summary: `Push ${one}, in place of an earlier push of its version`, body: Archive }
-    },
+    about(`Push ${one}, in place of an earlier push of its version`, { body: Archive, bodyLimit: ARCHIVE_BYTES }),
     async ({ user, keyId, body }, reply) => {
       const gone = clientDisconnectSignal(reply)
       const push = async (dir: string): Promise<string> => {
@@ -235,13 +228,10 @@ function kindRoutes(
   )
   server.get(
     `/${kind}`,
-    {
-      schema: {
-        summary: `Your ${kind} and public ones${kind === 'apps' ? '' : ', with those that are built in'}`,
-        querystring: BlockQuery,
-        response: BlockPage
-      }
-    },
+    about(`Your ${kind} and public ones${kind === 'apps' ? '' : ', with those that are built in'}`, {
+      querystring: BlockQuery,
+      response: BlockPage
+    }),
     async ({ user, query }) => {
       const found = [...(await catalog.list(user)), ...builtin].filter(
         block => isWanted(block) && (query.isPublic === undefined || block.isPublic === query.isPublic)
@@ -253,19 +243,13 @@ function kindRoutes(
       return { [kind]: items.map(publishedBlock), pagination }
     }
   )
-  server.get(
-    `/${kind}/:tag`,
-    { schema: { summary: `One of the ${kind}`, params: ByTag } },
-    async ({ user, params }) => {
-      const block = publishedBlock(await find(user, params.tag))
-      return kind === 'apps' ? { app: block } : block
-    }
-  )
-  server.get(
-    `/${kind}/:tag/status`,
-    { schema: { summary: 'Whether jobs may use it', params: ByTag } },
-    async ({ user, params }) => ({ status: (await find(user, params.tag)).active ? 'active' : 'inactive' })
-  )
+  server.get(`/${kind}/:tag`, about(`One of the ${kind}`, { params: ByTag }), async ({ user, params }) => {
+    const block = publishedBlock(await find(user, params.tag))
+    return kind === 'apps' ? { app: block } : block
+  })
+  server.get(`/${kind}/:tag/status`, about('Whether jobs may use it', { params: ByTag }), async ({ user, params }) => ({
+    status: (await find(user, params.tag)).active ? 'active' : 'inactive'
+  }))
   for (const [verb, summary, change, isOn] of [
     ['activate', 'Activate it', 'setActive', true],
     ['deactivate', 'Deactivate it for new jobs', 'setActive', false],
@@ -274,23 +258,17 @@ function kindRoutes(
   ] as const)
     server.post(
       `/${kind}/:tag/${verb}`,
-      { schema: { summary, params: ByTag, response: GenericResponse } },
-      async ({ user, params }) => {
-        await catalog[change](user, (await find(user, params.tag)).tag, isOn)
-        return DONE
-      }
+      about(summary, { params: ByTag, response: GenericResponse }),
+      async ({ user, params }) => await done(catalog[change](user, (await find(user, params.tag)).tag, isOn))
     )
   server.delete(
     `/${kind}/:tag`,
-    { schema: { summary: 'Delete it; jobs that have begun keep it', params: ByTag, response: GenericResponse } },
-    async ({ user, params }) => {
-      await catalog.delete(user, (await find(user, params.tag)).tag)
-      return DONE
-    }
+    about('Delete it; jobs that have begun keep it', { params: ByTag, response: GenericResponse }),
+    async ({ user, params }) => await done(catalog.delete(user, (await find(user, params.tag)).tag))
   )
   server.get(
     `/${kind}/:tag/download`,
-    { schema: { summary: 'A tar of its directory, in base64', params: ByTag } },
+    about('A tar of its directory, in base64', { params: ByTag }),
     async ({ user, params }, reply) => {
       // An active download holds the formatted manifest in memory; a queued one must not retain the block.
       const { tag, active } = await find(user, params.tag).then(({ tag, active }) => ({ tag, active }))
@@ -315,13 +293,8 @@ async function* jsonWith(object: object, field: string, content: AsyncIterable<U
   yield `${base64.end()}"}`
 }
 
-function publishedTemplate({
-  cameWith: _,
-  publicSince: __,
-  createdAt,
-  updatedAt,
-  ...template
-}: StoredTemplate): object {
+function publishedTemplate(stored: StoredTemplate): object {
+  const { cameWith: _, publicSince: __, createdAt, updatedAt, ...template } = stored
   return {
     dataSource: null,
     dataDestination: null,
@@ -335,22 +308,16 @@ function publishedTemplate({
 function templateRoutes(server: Routes, { catalog, templates }: Service): void {
   server.post(
     '/templates',
-    { schema: { summary: 'Store a template', body: AnyObjectSchema, response: GenericResponse } },
-    async ({ user, body }) => {
-      await templates.set(user.id, body)
-      return DONE
-    }
+    about('Store a template', { body: AnyObjectSchema, response: GenericResponse }),
+    async ({ user, body }) => await done(templates.set(user.id, body))
   )
   server.post(
     '/blocks/:tag/template',
-    {
-      schema: {
-        summary: 'Store the template that comes with a block, unless its id is that of another',
-        params: ByTag,
-        body: AnyObjectSchema,
-        response: Type.Object({ isStored: Type.Boolean() })
-      }
-    },
+    about('Store the template that comes with a block, unless its id is that of another', {
+      params: ByTag,
+      body: AnyObjectSchema,
+      response: Type.Object({ isStored: Type.Boolean() })
+    }),
     async ({ user, params, body }) => {
       const { name } = (await catalog.get(user, params.tag)).block.manifest
       return { isStored: await templates.setBundled(user.id, normaliseTemplate(body, 'the template'), name) }
@@ -358,21 +325,18 @@ function templateRoutes(server: Routes, { catalog, templates }: Service): void {
   )
   server.get(
     '/templates',
-    { schema: { summary: 'Your templates and public ones', querystring: PageQuery } },
+    about('Your templates and public ones', { querystring: PageQuery }),
     async ({ user, query }) => {
       const { items, pagination } = paged(await templates.list(user.id), query, TEMPLATE_ORDERINGS)
       return { templates: items.map(publishedTemplate), pagination }
     }
   )
-  server.get('/templates/:id', { schema: { summary: 'A template', params: ById } }, async ({ user, params }) =>
+  server.get('/templates/:id', about('A template', { params: ById }), async ({ user, params }) =>
     publishedTemplate(await templates.get(user.id, params.id))
   )
   server.delete(
     '/templates/:id',
-    { schema: { summary: 'Delete a template', params: ById, response: GenericResponse } },
-    async ({ user, params }) => {
-      await templates.delete(user.id, params.id)
-      return DONE
-    }
+    about('Delete a template', { params: ById, response: GenericResponse }),
+    async ({ user, params }) => await done(templates.delete(user.id, params.id))
   )
 }

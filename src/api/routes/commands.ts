@@ -22,7 +22,7 @@ import type { NodeService } from '../../node/node-service.ts'
 import { readJsonLines } from '../json-lines.ts'
 import { sendStreaming } from '../streaming-response.ts'
 import { clientDisconnectSignal, streamRequestBodies } from '../server.ts'
-import { ById, type Routes, streams } from './common-schemas.ts'
+import { about, ById, type Routes, streams } from './common-schemas.ts'
 
 const Batch = Type.Object({
   commands: Type.Optional(Type.Array(CommandSchema, { maxItems: LIMITS.commandBatch })),
@@ -82,13 +82,13 @@ export function commandRoutes(server: Routes, { commands, pools }: NodeService):
       remedy: 'use the token in api.json of its data directory, or submit an ordinary job'
     })
   })
-  server.get('/commands/capacity', { schema: { summary: 'Own machines and their slots' } }, async () => ({
+  server.get('/commands/capacity', about('Own machines and their slots'), async () => ({
     ...(await commands.capacity()),
     poolSlots: pools.maxSlots || undefined
   }))
   server.post(
     '/commands',
-    { bodyLimit, schema: { summary: "Run commands in a directory of the coordinator's machine", body: NewJob } },
+    about("Run commands in a directory of the coordinator's machine", { body: NewJob, bodyLimit }),
     async ({ body }) => {
       const { spec, maxOutsideRuns, resourceLimits } = body
       const created = await commands.create({ ...spec, maxOutsideRuns, resourceLimits }, body)
@@ -106,7 +106,7 @@ export function commandRoutes(server: Routes, { commands, pools }: NodeService):
   )
   server.post(
     '/commands/:id/tasks',
-    { bodyLimit, schema: { summary: 'Add commands to an open job', params: ById, body: Batch } },
+    about('Add commands to an open job', { params: ById, body: Batch, bodyLimit }),
     async ({ params, body }) => {
       if (body.oneAtATime === true) commands.job(params.id).runOneAtATime()
       commands.job(params.id).submit(body.commands ?? [], body.close === true)
@@ -115,7 +115,7 @@ export function commandRoutes(server: Routes, { commands, pools }: NodeService):
   )
   server.post(
     '/commands/:id/interrupt',
-    { schema: { summary: 'Send SIGINT to the running commands, and start no more', params: ById } },
+    about('Send SIGINT to the running commands, and start no more', { params: ById }),
     async ({ params }) => {
       await commands.job(params.id).interrupt()
       return {}
@@ -123,7 +123,7 @@ export function commandRoutes(server: Routes, { commands, pools }: NodeService):
   )
   server.post(
     '/commands/:id/wait',
-    { schema: { summary: 'List a job whose client waits for other jobs', params: ByNewId, body: Wait } },
+    about('List a job whose client waits for other jobs', { params: ByNewId, body: Wait }),
     async ({ params, body }) => {
       commands.history.wait(params.id, body)
       return commands.history.get(params.id)
@@ -131,7 +131,7 @@ export function commandRoutes(server: Routes, { commands, pools }: NodeService):
   )
   server.post(
     '/commands/:id/end-wait',
-    { schema: { summary: 'End a job that has waited, and submits no commands', params: ById, body: WaitEnd } },
+    about('End a job that has waited, and submits no commands', { params: ById, body: WaitEnd }),
     async ({ params, body }) => {
       commands.history.endWait(params.id, body.error)
       return {}
@@ -146,7 +146,7 @@ export function commandRoutes(server: Routes, { commands, pools }: NodeService):
   }
   server.post(
     '/commands/:id/requests',
-    { bodyLimit, schema: { summary: 'Add or cancel requests of a persistent job', params: ById, body: RequestBatch } },
+    about('Add or cancel requests of a persistent job', { params: ById, body: RequestBatch, bodyLimit }),
     async ({ params, body }) => {
       applyRequests(commands.job(params.id), valuesOf(params.id), body)
       return {}
@@ -156,13 +156,7 @@ export function commandRoutes(server: Routes, { commands, pools }: NodeService):
     streamRequestBodies(scope)
     scope.post(
       '/commands/:id/request-stream',
-      {
-        schema: {
-          summary: 'Like /requests, with a body on each line',
-          consumes: ['application/x-ndjson'],
-          params: ById
-        }
-      },
+      about('Like /requests, with a body on each line', { consumes: ['application/x-ndjson'], params: ById }),
       async ({ params, raw }) => {
         const [job, values] = [commands.job(params.id), valuesOf(params.id)]
         // a client may have no call for days
@@ -173,14 +167,11 @@ export function commandRoutes(server: Routes, { commands, pools }: NodeService):
     )
     scope.put(
       '/commands/:id/values/:hash',
-      {
-        bodyLimit: LIMITS.inputBytes,
-        schema: {
-          summary: 'Store a value that requests share',
-          consumes: ['application/octet-stream'],
-          params: ByValue
-        }
-      },
+      about('Store a value that requests share', {
+        consumes: ['application/octet-stream'],
+        params: ByValue,
+        bodyLimit: LIMITS.inputBytes
+      }),
       async ({ params, raw }) => {
         await valuesOf(params.id).store(params.hash, raw)
         return {}
@@ -189,20 +180,17 @@ export function commandRoutes(server: Routes, { commands, pools }: NodeService):
   })
   server.get(
     '/commands/:id/events',
-    {
-      exposeHeadRoute: false,
-      schema: {
-        summary: 'Results and progress; a job without a reader is cancelled',
-        params: ById,
-        response: streams('application/x-ndjson')
-      }
-    },
+    about('Results and progress; a job without a reader is cancelled', {
+      params: ById,
+      response: streams('application/x-ndjson'),
+      exposeHeadRoute: false
+    }),
     async ({ params }, reply) =>
       await sendStreaming(reply, 'lines', commands.job(params.id).read(clientDisconnectSignal(reply)), text => text)
   )
   server.post(
     '/commands/:id/ack',
-    { bodyLimit, schema: { summary: 'Release results and their blobs', params: ById, body: Acknowledgement } },
+    about('Release results and their blobs', { params: ById, body: Acknowledgement, bodyLimit }),
     async ({ params, body }) => {
       commands.job(params.id).acknowledge(body.seqs)
       return {}
@@ -210,12 +198,12 @@ export function commandRoutes(server: Routes, { commands, pools }: NodeService):
   )
   server.get(
     '/commands/:id/output',
-    { schema: { summary: 'What the running commands have printed so far', params: ById } },
+    about('What the running commands have printed so far', { params: ById }),
     async ({ params }) => ({ commands: await commands.job(params.id).runningOutput() })
   )
   server.get(
     '/commands/:id/blobs/:blob',
-    { schema: { summary: 'Large content of a result', params: ByBlob, response: streams('application/octet-stream') } },
+    about('Large content of a result', { params: ByBlob, response: streams('application/octet-stream') }),
     async ({ params }, reply) => {
       const file = await open(commands.job(params.id).blobPath(params.blob)).catch((cause: unknown) => {
         throw new NightshiftError('NS_E_BLOB_MISSING', `there is no blob ${params.blob}`, {
@@ -228,7 +216,7 @@ export function commandRoutes(server: Routes, { commands, pools }: NodeService):
   )
   server.put(
     '/commands/:id/snapshot',
-    { bodyLimit, schema: { summary: 'List the files that other machines get', params: ById, body: Snapshot } },
+    about('List the files that other machines get', { params: ById, body: Snapshot, bodyLimit }),
     async ({ params, body }) => {
       commands.job(params.id).setSnapshot(body)
       return {}
@@ -236,7 +224,7 @@ export function commandRoutes(server: Routes, { commands, pools }: NodeService):
   )
   server.post(
     '/commands/:id/cancel',
-    { schema: { summary: 'Start no more commands', params: ById, body: Cancellation } },
+    about('Start no more commands', { params: ById, body: Cancellation }),
     async ({ params, body }) => {
       if (body.running === 'finish') commands.job(params.id).drain()
       else commands.job(params.id).cancel()

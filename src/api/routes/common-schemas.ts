@@ -1,6 +1,13 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { Kind, type Static, type TSchema, Type } from '@sinclair/typebox'
-import type { FastifyBaseLogger, FastifyInstance, FastifyTypeProvider, RawServerDefault } from 'fastify'
+import type {
+  FastifyBaseLogger,
+  FastifyInstance,
+  FastifySchema,
+  FastifyTypeProvider,
+  RawServerDefault,
+  RouteShorthandOptions
+} from 'fastify'
 import { orderingOf, type Orderings } from '../../service/sorting.ts'
 
 interface SchemaTypes extends FastifyTypeProvider {
@@ -23,7 +30,20 @@ export function taggedRoutes(tag: string, scope: FastifyInstance): Routes {
   return scope.withTypeProvider<SchemaTypes>()
 }
 
-/** An object with arbitrary fields. */
+type RouteSettings = Pick<RouteShorthandOptions, 'config' | 'bodyLimit' | 'exposeHeadRoute'>
+
+/** The options of a documented route, from the parts of its schema and its settings. */
+export function about<Parts extends FastifySchema & RouteSettings>(summary: string, parts = {} as Parts) {
+  const { config, bodyLimit, exposeHeadRoute, ...schema } = parts
+  const settings: RouteSettings = { config, bodyLimit, exposeHeadRoute }
+  return { ...settings, schema: { summary, ...(schema as Parts) } }
+}
+
+/** Like `about`, for a route that only administrators may call. */
+export function forAdmins<Parts extends FastifySchema & RouteSettings>(summary: string, parts = {} as Parts) {
+  return about(summary, { ...parts, config: { ...parts.config, isForAdmins: true } })
+}
+
 export const AnyObjectSchema = Type.Object({}, { additionalProperties: true })
 
 export const ById = Type.Object({ id: Type.String({ minLength: 1, maxLength: 256 }) })
@@ -53,6 +73,8 @@ export const GenericResponse = Type.Object(
   { description: 'Success' }
 )
 export const DONE: Static<typeof GenericResponse> = { ok: true, requestId: '', message: '', error: null }
+
+export const done = async (work: Promise<unknown>): Promise<typeof DONE> => await work.then(() => DONE)
 
 export const Pagination = Type.Object({
   total: Type.Integer(),

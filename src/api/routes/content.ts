@@ -2,13 +2,13 @@ import { Readable } from 'node:stream'
 import { Type } from '@sinclair/typebox'
 import { NightshiftError } from '../../model/errors.ts'
 import type { NodeService } from '../../node/node-service.ts'
-import { streams, type Routes } from './common-schemas.ts'
+import { about, type Routes, streams } from './common-schemas.ts'
 import { uploadAbortSignal, streamRequestBodies } from '../server.ts'
 import { skipBytes } from '../../util/skip-bytes.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { provisionalKey } from '../../model/pending-hash.ts'
+import { Sha256 } from '../../model/files.ts'
 
-const Sha256 = Type.String({ pattern: '^[0-9a-f]{64}$' })
 const ByHash = Type.Object({ sha256: Sha256 })
 const Lent = Type.Object({
   name: Type.String({ pattern: '^[0-9a-f-]{36}$', description: 'file name in that directory' }),
@@ -25,14 +25,11 @@ export function contentRoutes(server: Routes, { coordinator: { content }, rights
     streamRequestBodies(scope)
     scope.put(
       '/content',
-      {
-        bodyLimit: LIMITS.inputBytes,
-        schema: {
-          summary: 'Store content and return its hash',
-          consumes: ['application/octet-stream'],
-          response: Stored
-        }
-      },
+      about('Store content and return its hash', {
+        consumes: ['application/octet-stream'],
+        response: Stored,
+        bodyLimit: LIMITS.inputBytes
+      }),
       async request => {
         const expect = request.headers['x-sha256']
         return await content.upload(request.user.id, request.raw, {
@@ -45,13 +42,10 @@ export function contentRoutes(server: Routes, { coordinator: { content }, rights
   })
   server.post(
     '/content/lent',
-    {
-      schema: {
-        summary: 'Register a file from the "lent" directory of this coordinator instead of uploading it',
-        body: Lent,
-        response: Stored
-      }
-    },
+    about('Register a file from the "lent" directory of this coordinator instead of uploading it', {
+      body: Lent,
+      response: Stored
+    }),
     async ({ user, body: { name, sha256 = provisionalKey(name), ...file } }) => {
       await content.lend(user.id, name, { ...file, sha256 })
       return { sha256, size: file.size }
@@ -59,13 +53,10 @@ export function contentRoutes(server: Routes, { coordinator: { content }, rights
   )
   server.head(
     '/content/:sha256',
-    {
-      schema: {
-        summary: 'Check whether content exists and is accessible',
-        params: ByHash,
-        response: { 200: { description: 'Found' }, 404: { description: 'Not found' } }
-      }
-    },
+    about('Check whether content exists and is accessible', {
+      params: ByHash,
+      response: { 200: { description: 'Found' }, 404: { description: 'Not found' } }
+    }),
     async ({ user, params: { sha256 } }, reply) => {
       const size = (await rights.has(user, sha256)) ? await content.reserve(user.id, sha256) : undefined
       await reply.status(size === undefined ? 404 : 200).send()
@@ -73,14 +64,11 @@ export function contentRoutes(server: Routes, { coordinator: { content }, rights
   )
   server.get(
     '/content/:sha256',
-    {
-      exposeHeadRoute: false,
-      schema: {
-        summary: 'Content, or the rest of it with a range',
-        params: ByHash,
-        response: streams('application/octet-stream')
-      }
-    },
+    about('Content, or the rest of it with a range', {
+      params: ByHash,
+      response: streams('application/octet-stream'),
+      exposeHeadRoute: false
+    }),
     async ({ user, params: { sha256 }, headers }, reply) => {
       const isAllowed = await rights.has(user, sha256)
       const stored = isAllowed ? await content.size(sha256) : undefined

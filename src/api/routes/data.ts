@@ -9,7 +9,7 @@ import { jobEnded } from '../../model/states.ts'
 import type { RemoteFile } from '../../data/sources/store-types.ts'
 import type { User } from '../../service/records.ts'
 import type { Service } from '../../service/service.ts'
-import { ById, type Routes } from './common-schemas.ts'
+import { about, ById, type Routes } from './common-schemas.ts'
 import { publishedJob } from './job-schemas.ts'
 import { signedFileUrls } from './signed-urls.ts'
 import { uploadAbortSignal, streamRequestBodies, clientDisconnectSignal } from '../server.ts'
@@ -22,6 +22,11 @@ const Signed = Type.Object({
   keyId: Type.Optional(Type.String({ maxLength: 100 })),
   until: Type.Number(),
   signature: Type.String({ maxLength: 100 })
+})
+/** The options of a route whose signature takes the place of a token. */
+const signedRoute = <Params, Query>(params: Params, querystring: Query) => ({
+  config: { isPublic: true },
+  schema: { hide: true, params, querystring }
 })
 const FilePath = Type.Object({ id: Type.String(), '*': Type.String() })
 const SignedFile = Type.Object({ ...Signed.properties, sha256: Sha256 })
@@ -78,14 +83,7 @@ export function dataRoutes(server: Routes, service: Service): void {
 
   server.get(
     '/jobs/:id/results',
-    {
-      schema: {
-        summary: 'Output files, with links that need no token',
-        params: ById,
-        querystring: WithLinks,
-        response: Results
-      }
-    },
+    about('Output files, with links that need no token', { params: ById, querystring: WithLinks, response: Results }),
     async (request, reply) => {
       const id = endedJob(request.user, request.params.id)
       const { state, errorMessage } = publishedJob(jobList.get(request.user, id))
@@ -100,14 +98,11 @@ export function dataRoutes(server: Routes, service: Service): void {
   )
   server.post(
     '/jobs/:id/partial-results',
-    {
-      schema: {
-        summary: 'Assemble what is finished so far, and list the missing chunks',
-        params: ById,
-        querystring: WithLinks,
-        response: PartialResults
-      }
-    },
+    about('Assemble what is finished so far, and list the missing chunks', {
+      params: ById,
+      querystring: WithLinks,
+      response: PartialResults
+    }),
     async (request, reply) => {
       const { id } = jobList.get(request.user, request.params.id).order
       const { files, ...rest } = await jobList.sourceOf(id).files.partial(id, clientDisconnectSignal(reply))
@@ -115,60 +110,43 @@ export function dataRoutes(server: Routes, service: Service): void {
       return await reply.type('application/json').send(Readable.from(text, { objectMode: false }))
     }
   )
-  server.get(
-    '/files/:id/*',
-    { config: { isPublic: true }, schema: { hide: true, params: FilePath, querystring: SignedFile } },
-    async (request, reply) => {
-      links.check(request, request.query)
-      const { id, '*': path } = request.params
-      const { sha256 } = request.query
-      const { size, read } = await jobList.sourceOf(id).files.open(id, path, sha256)
-      const name = path.slice(path.lastIndexOf('/') + 1)
-      return await reply
-        .headers({
-          'content-type': 'application/octet-stream',
-          'content-length': size,
-          'content-disposition': `attachment; filename*=UTF-8''${encodeURIComponent(name)}`
-        })
-        .send(Readable.from(read(), { objectMode: false }))
-    }
-  )
-
-  server.get(
-    '/archives/:id',
-    { config: { isPublic: true }, schema: { hide: true, params: ById, querystring: Signed } },
-    async (request, reply) => {
-      links.check(request, request.query)
-      const { id } = request.params
-      const options = { compress: true, signal: clientDisconnectSignal(reply) }
-      const entries = await jobList.sourceOf(id).files.archive(id)
-      const archive = archives.of(jobList.order(id)?.user ?? '', async function* () {
-        yield* zipArchive(await entries(), options)
+  server.get('/files/:id/*', signedRoute(FilePath, SignedFile), async (request, reply) => {
+    links.check(request, request.query)
+    const { id, '*': path } = request.params
+    const { sha256 } = request.query
+    const { size, read } = await jobList.sourceOf(id).files.open(id, path, sha256)
+    return await reply
+      .headers({
+        'content-type': 'application/octet-stream',
+        'content-length': size,
+        'content-disposition': `attachment; filename*=UTF-8''${encodeURIComponent(nameOf(path))}`
       })
-      return await reply
-        .headers({ 'content-type': 'application/zip', 'content-disposition': `attachment; filename="${id}.zip"` })
-        .send(Readable.from(archive, { objectMode: false }))
-    }
-  )
+      .send(Readable.from(read(), { objectMode: false }))
+  })
+
+  server.get('/archives/:id', signedRoute(ById, Signed), async (request, reply) => {
+    links.check(request, request.query)
+    const { id } = request.params
+    const options = { compress: true, signal: clientDisconnectSignal(reply) }
+    const entries = await jobList.sourceOf(id).files.archive(id)
+    const archive = archives.of(jobList.order(id)?.user ?? '', async function* () {
+      yield* zipArchive(await entries(), options)
+    })
+    return await reply
+      .headers({ 'content-type': 'application/zip', 'content-disposition': `attachment; filename="${id}.zip"` })
+      .send(Readable.from(archive, { objectMode: false }))
+  })
 
   // The signature covers no headers, because ByteNite clients differ in which they send.
   server.register(async (scope: Routes) => {
     streamRequestBodies(scope)
-    scope.head(
-      '/uploads/:id',
-      { config: { isPublic: true }, schema: { hide: true, params: ById, querystring: Signed } },
-      async (request, reply) => {
-        links.check(request, request.query)
-        return await reply.header('upload-offset', await uploads.size(request.params.id)).send()
-      }
-    )
+    scope.head('/uploads/:id', signedRoute(ById, Signed), async (request, reply) => {
+      links.check(request, request.query)
+      return await reply.header('upload-offset', await uploads.size(request.params.id)).send()
+    })
     scope.put(
       '/uploads/:id',
-      {
-        config: { isPublic: true },
-        bodyLimit: LIMITS.inputBytes,
-        schema: { hide: true, params: ById, querystring: Signed }
-      },
+      { ...signedRoute(ById, Signed), bodyLimit: LIMITS.inputBytes },
       async (request, reply) => {
         links.check(request, request.query)
         if (!orders.wantsUpload(request.params.id))
@@ -197,7 +175,7 @@ export function dataRoutes(server: Routes, service: Service): void {
   for (const url of ['/datasource/test', '/jobs/datasource/info'])
     server.post(
       url,
-      { schema: { hide: url !== '/datasource/test', summary: 'Inspect a data source', body: TestInput } },
+      about('Inspect a data source', { hide: url !== '/datasource/test', body: TestInput }),
       async ({ user, body: { dataSource, listFiles = false } }, reply) => {
         const { store, name } = await places.open({ id: 'j-'.padEnd(18, 'a'), user: user.id }, dataSource)
         const gone = clientDisconnectSignal(reply)
@@ -247,19 +225,15 @@ function directoryTree(files: readonly RemoteFile[], name: string): DirectoryNod
     if (known !== undefined) return known
     if (dirs.size >= MAX_DIRECTORIES) throw tooMuch(`more than ${MAX_DIRECTORIES} directories`)
     chars += path.length
-    const made: DirectoryNode = { name: path.slice(path.lastIndexOf('/') + 1), path, directories: [], files: [] }
+    const made: DirectoryNode = { name: nameOf(path), path, directories: [], files: [] }
     dirs.set(path, made)
     directoryAt(parentOf(path)).directories.push(made)
     return made
   }
   for (const { path, size = 0 } of files)
-    directoryAt(parentOf(path)).files.push({
-      id: path,
-      name: path.slice(path.lastIndexOf('/') + 1),
-      path,
-      size: String(size)
-    })
+    directoryAt(parentOf(path)).files.push({ id: path, name: nameOf(path), path, size: String(size) })
   return root
 }
 
+const nameOf = (path: string): string => path.slice(path.lastIndexOf('/') + 1)
 const parentOf = (path: string): string => path.slice(0, Math.max(0, path.lastIndexOf('/')))

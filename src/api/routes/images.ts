@@ -8,7 +8,7 @@ import type { Service } from '../../service/service.ts'
 import { sendStreaming } from '../streaming-response.ts'
 import { streamRequestBodies, clientDisconnectSignal, SHORT_BODY_BYTES } from '../server.ts'
 import { ReadQueues } from '../user-queues.ts'
-import { streams, type Routes } from './common-schemas.ts'
+import { about, forAdmins, type Routes, streams } from './common-schemas.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { OWNER } from '../../service/users.ts'
 
@@ -35,12 +35,11 @@ export type ImageView = Static<typeof ImageSchema>
 
 /** Container images: imported from an archive or pulled from a registry, listed, exported, removed. */
 export function imageRoutes(server: Routes, { coordinator: { images } }: Service): void {
-  const admins = { isForAdmins: true }
   // A slow registry can keep a pull in memory indefinitely.
   const pulls = new ReadQueues(2)
   server.get(
     '/images',
-    { schema: { summary: 'Stored images', response: Type.Object({ images: Type.Array(ImageSchema) }) } },
+    about('Stored images', { response: Type.Object({ images: Type.Array(ImageSchema) }) }),
     async () => ({
       images: (await images.list()).map(({ image, origin, usedAt }) => ({ ...viewOf(image), origin, usedAt }))
     })
@@ -49,26 +48,19 @@ export function imageRoutes(server: Routes, { coordinator: { images } }: Service
     streamRequestBodies(scope)
     scope.put(
       '/images',
-      {
-        config: admins,
-        bodyLimit: LIMITS.inputBytes,
-        schema: {
-          summary: 'Import an image from the archive in the body',
-          consumes: ['application/octet-stream'],
-          querystring: ByName,
-          response: ImageSchema
-        }
-      },
+      forAdmins('Import an image from the archive in the body', {
+        consumes: ['application/octet-stream'],
+        querystring: ByName,
+        response: ImageSchema,
+        bodyLimit: LIMITS.inputBytes
+      }),
       // Layers are verified after the upload; revoking the key must abort that phase too.
       async ({ raw, query }, reply) => viewOf(await images.import(raw, query.name, clientDisconnectSignal(reply)))
     )
   })
   server.get(
     '/images/archive',
-    {
-      config: admins,
-      schema: { summary: 'An image as an archive', querystring: ByName, response: streams('application/x-tar') }
-    },
+    forAdmins('An image as an archive', { querystring: ByName, response: streams('application/x-tar') }),
     async ({ query }, reply) => {
       const archive = await images.export(query.name, clientDisconnectSignal(reply))
       return await reply.header('content-type', 'application/x-tar').send(Readable.from(archive, { objectMode: false }))
@@ -76,42 +68,31 @@ export function imageRoutes(server: Routes, { coordinator: { images } }: Service
   )
   server.get(
     '/images/differences',
-    {
-      config: admins,
-      schema: {
-        summary: 'Where apps in an image differ from "docker run"',
-        querystring: ByName,
-        response: Type.Object({ differences: Type.Array(Type.String()) })
-      }
-    },
+    forAdmins('Where apps in an image differ from "docker run"', {
+      querystring: ByName,
+      response: Type.Object({ differences: Type.Array(Type.String()) })
+    }),
     async ({ query }) => ({
       differences: await imageDifferences(await images.get(query.name), part => images.part(part))
     })
   )
   server.post(
     '/images/pull',
-    {
-      bodyLimit: SHORT_BODY_BYTES,
-      schema: {
-        summary: 'Pull an image; streams progress as NDJSON',
-        body: PullSchema,
-        response: streams('application/x-ndjson')
-      }
-    },
+    about('Pull an image; streams progress as NDJSON', {
+      body: PullSchema,
+      response: streams('application/x-ndjson'),
+      bodyLimit: SHORT_BODY_BYTES
+    }),
     async ({ body, user }, reply) => {
       const caller = { isForGuest: user.role !== 'admin', isForOwner: user.id === OWNER }
       const lines = pulls.of(user.id, () => pull(images, body, caller, clientDisconnectSignal(reply)))
       return await sendStreaming(reply, 'lines', lines)
     }
   )
-  server.delete(
-    '/images',
-    { config: admins, schema: { summary: 'Remove an image', querystring: ByName } },
-    async ({ query }) => {
-      await images.remove(query.name)
-      return { removed: query.name }
-    }
-  )
+  server.delete('/images', forAdmins('Remove an image', { querystring: ByName }), async ({ query }) => {
+    await images.remove(query.name)
+    return { removed: query.name }
+  })
 }
 
 /** Yields `{ bytes, total }` during the pull, then `{ image }` or `{ error }`. */

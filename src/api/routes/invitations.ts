@@ -4,7 +4,7 @@ import { PeerId } from '../../model/files.ts'
 import { DAY_MS } from '../../model/units.ts'
 import { hostPortToMultiaddr } from '../../network/join-token.ts'
 import type { Service } from '../../service/service.ts'
-import { ById, type Routes } from './common-schemas.ts'
+import { about, ById, forAdmins, type Routes } from './common-schemas.ts'
 import { MAX_DESCRIPTION_CHARS } from '../../model/invitation.ts'
 
 const closed = { additionalProperties: false }
@@ -41,20 +41,17 @@ const Login = Type.Object({ user: Type.String(), key: Type.String() })
 
 /** Invitations for volunteers, and one-time login codes. */
 export function invitationRoutes(server: Routes, { invitations, page }: Service): void {
-  const admins = { isForAdmins: true }
   const anyone = { isPublic: true, rateLimit: { max: 30 } }
   server.post(
     '/invitations',
-    { config: admins, schema: { summary: 'Invite volunteers: "nightshift lend INVITATION"', body: NewInvitation } },
+    forAdmins('Invite volunteers: "nightshift lend INVITATION"', { body: NewInvitation }),
     async ({ body }) =>
       await invitations.create({ ...body, addresses: multiaddrsOf(body.addresses) }).finally(() => page.tellWorkers())
   )
-  server.get('/invitations', { config: admins, schema: { summary: 'Invitations' } }, async () => ({
-    invitations: invitations.list()
-  }))
+  server.get('/invitations', forAdmins('Invitations'), async () => ({ invitations: invitations.list() }))
   server.post(
     '/invitations/:id/revoke',
-    { config: admins, schema: { summary: 'Revoke an invitation', params: ById } },
+    forAdmins('Revoke an invitation', { params: ById }),
     async ({ params: { id } }) => {
       await invitations.revoke(id)
       page.tellWorkers()
@@ -63,7 +60,7 @@ export function invitationRoutes(server: Routes, { invitations, page }: Service)
   )
   server.get(
     '/invitations/:id',
-    { config: anyone, schema: { summary: 'Check that an invitation is valid', security: [], params: ById } },
+    about('Check that an invitation is valid', { security: [], params: ById, config: anyone }),
     async ({ params }) => {
       const { name, spending } = invitations.valid(params.id)
       return { name, spending, description: invitations.description || undefined }
@@ -71,22 +68,19 @@ export function invitationRoutes(server: Routes, { invitations, page }: Service)
   )
   server.post(
     '/invitations/:id/login',
-    {
-      config: anyone,
-      schema: {
-        summary: "Get an API key by proving a worker's key",
-        security: [],
-        params: ById,
-        body: WorkerLogin,
-        response: Login
-      }
-    },
+    about("Get an API key by proving a worker's key", {
+      security: [],
+      params: ById,
+      body: WorkerLogin,
+      response: Login,
+      config: anyone
+    }),
     async ({ params, body }) =>
       await invitations.logInWorker(params.id, body.worker, Buffer.from(body.signature, 'hex'))
   )
   server.post(
     '/login_codes',
-    { config: admins, schema: { summary: 'Make a one-time code for "nightshift login"', body: NewLoginCode } },
+    forAdmins('Make a one-time code for "nightshift login"', { body: NewLoginCode }),
     async ({ user, keyId, body }) =>
       await invitations.createLoginCode(
         { userId: body.userId ?? user.id, by: { user, keyId } },
@@ -95,10 +89,7 @@ export function invitationRoutes(server: Routes, { invitations, page }: Service)
   )
   server.post(
     '/login_codes/redeem',
-    {
-      config: anyone,
-      schema: { summary: 'Get an API key for a login code', security: [], body: CodeLogin, response: Login }
-    },
+    about('Get an API key for a login code', { security: [], body: CodeLogin, response: Login, config: anyone }),
     async ({ body }) => await invitations.redeemLoginCode(body.secret, `login on ${body.machine}`)
   )
 }

@@ -8,7 +8,7 @@ import { sendStreaming } from '../streaming-response.ts'
 import { streamJsonList } from '../json-list.ts'
 import { clientDisconnectSignal } from '../server.ts'
 import { ReadQueues } from '../user-queues.ts'
-import { ById, streams, type Routes } from './common-schemas.ts'
+import { about, ById, type Routes, streams } from './common-schemas.ts'
 
 const ByChunk = Type.Object({ ...ById.properties, chunk: Type.Integer({ minimum: 0, maximum: 999_999_999 }) })
 const LogQuery = Type.Object({ chunk: Type.Optional(Type.Integer()), follow: Type.Optional(Type.Boolean()) })
@@ -41,18 +41,14 @@ export function jobDetailRoutes(server: Routes, { jobList, pipelines }: Service)
     raw.once('close', () => clearInterval(timer))
   }
 
-  server.get(
-    '/jobs/:id/explain',
-    { schema: { summary: 'Explain the state of a job', params: ById } },
-    async request => {
-      const id = startedJob(request)
-      const chain = pipelines.chain(request.user, id)
-      return { ...(await jobList.sourceOf(id).explain(id)), ...(chain.length === 0 ? {} : { chain }) }
-    }
-  )
+  server.get('/jobs/:id/explain', about('Explain the state of a job', { params: ById }), async request => {
+    const id = startedJob(request)
+    const chain = pipelines.chain(request.user, id)
+    return { ...(await jobList.sourceOf(id).explain(id)), ...(chain.length === 0 ? {} : { chain }) }
+  })
   server.get(
     '/jobs/:id/chunks/:chunk',
-    { schema: { summary: 'Input, attempts and result of one chunk', params: ByChunk } },
+    about('Input, attempts and result of one chunk', { params: ByChunk }),
     async request => {
       const id = startedJob(request)
       return await jobList.sourceOf(id).chunk(id, request.params.chunk)
@@ -60,7 +56,7 @@ export function jobDetailRoutes(server: Routes, { jobList, pipelines }: Service)
   )
   server.get(
     '/jobs/:id/tasks',
-    { schema: { summary: 'Attempts at its chunks', params: ById, querystring: TaskQuery } },
+    about('Attempts at its chunks', { params: ById, querystring: TaskQuery }),
     async (request, reply) => {
       const { limit = 1000, offset = 0, state } = request.query
       const id = startedJob(request)
@@ -76,7 +72,7 @@ export function jobDetailRoutes(server: Routes, { jobList, pipelines }: Service)
   )
   server.get(
     '/jobs/:id/receipt',
-    { schema: { summary: 'The signed record of an ended job', params: ById } },
+    about('The signed record of an ended job', { params: ById }),
     async (request, reply) => {
       const id = startedJob(request)
       const { size, read } = await jobList.sourceOf(id).files.receipt(id)
@@ -86,13 +82,10 @@ export function jobDetailRoutes(server: Routes, { jobList, pipelines }: Service)
   )
   server.get(
     '/jobs/:id/events',
-    {
-      schema: {
-        summary: 'Server-sent events: the job after every change, until it has ended',
-        params: ById,
-        response: streams('text/event-stream')
-      }
-    },
+    about('Server-sent events: the job after every change, until it has ended', {
+      params: ById,
+      response: streams('text/event-stream')
+    }),
     async (request, reply) => {
       const id = startedJob(request)
       endWithJob(id, reply)
@@ -102,15 +95,11 @@ export function jobDetailRoutes(server: Routes, { jobList, pipelines }: Service)
   )
   server.get(
     '/jobs/:id/chunk-results',
-    {
-      schema: {
-        summary:
-          'The result of each chunk as soon as it is accepted, as newline-delimited JSON, until the job has ended',
-        description: 'A chunk is repeated if its worker is penalized later: the last line of a chunk counts.',
-        params: ById,
-        response: streams('application/x-ndjson')
-      }
-    },
+    about('The result of each chunk as soon as it is accepted, as newline-delimited JSON, until the job has ended', {
+      description: 'A chunk is repeated if its worker is penalized later: the last line of a chunk counts.',
+      params: ById,
+      response: streams('application/x-ndjson')
+    }),
     async (request, reply) => {
       const id = startedJob(request)
       const follow = await jobList.sourceOf(id).files.follow(id)
@@ -122,14 +111,11 @@ export function jobDetailRoutes(server: Routes, { jobList, pipelines }: Service)
   )
   server.get(
     '/jobs/:id/logs',
-    {
-      schema: {
-        summary: 'Log lines, as newline-delimited JSON',
-        params: ById,
-        querystring: LogQuery,
-        response: streams('application/x-ndjson')
-      }
-    },
+    about('Log lines, as newline-delimited JSON', {
+      params: ById,
+      querystring: LogQuery,
+      response: streams('application/x-ndjson')
+    }),
     async (request, reply) => {
       const { chunk, follow = false } = request.query
       const id = startedJob(request)

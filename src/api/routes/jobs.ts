@@ -13,18 +13,20 @@ import type { User } from '../../service/records.ts'
 import type { Service } from '../../service/service.ts'
 import { TEMPLATE_ORDERINGS } from '../../service/templates.ts'
 import {
+  about,
+  AnyObjectSchema,
   ById,
   DONE,
-  AnyObjectSchema,
+  done,
   GenericResponse,
   PageBody,
-  PageQuery,
-  Pagination,
   paged,
   pageOf,
+  PageQuery,
+  Pagination,
   paginationOf,
-  streams,
-  type Routes
+  type Routes,
+  streams
 } from './common-schemas.ts'
 import {
   changeOf,
@@ -116,18 +118,15 @@ export function jobRoutes(server: Routes, service: Service): void {
 
   server.post(
     '/jobs',
-    {
-      schema: {
-        summary: 'Create a job',
-        headers: Type.Object({
-          'idempotency-key': Type.Optional(
-            Type.String({ maxLength: 200, description: 'repeating a request with the same key creates no second job' })
-          )
-        }),
-        body: JobInput,
-        response: JobReply
-      }
-    },
+    about('Create a job', {
+      headers: Type.Object({
+        'idempotency-key': Type.Optional(
+          Type.String({ maxLength: 200, description: 'repeating a request with the same key creates no second job' })
+        )
+      }),
+      body: JobInput,
+      response: JobReply
+    }),
     async request => {
       const { jobId = '', run = false, ...rest } = request.body
       const key = request.headers['idempotency-key']
@@ -138,24 +137,21 @@ export function jobRoutes(server: Routes, service: Service): void {
   )
   server.post(
     '/jobs/plan',
-    { schema: { summary: 'Estimate cost and duration; nothing is started or stored', body: PlanInput } },
+    about('Estimate cost and duration; nothing is started or stored', { body: PlanInput }),
     async ({ user, body: { chunks, ...job } }, out) =>
       await orders.plan(user, changeOf(job), chunks, clientDisconnectSignal(out))
   )
   server.post(
     '/jobs/predecessors',
-    {
-      bodyLimit: SHORT_BODY_BYTES,
-      schema: {
-        summary: 'Check that a job could follow these, and what it would wait for',
-        body: Type.Object({ after: Predecessors })
-      }
-    },
+    about('Check that a job could follow these, and what it would wait for', {
+      body: Type.Object({ after: Predecessors }),
+      bodyLimit: SHORT_BODY_BYTES
+    }),
     async ({ user, body }) => await service.pipelines.report(user, body.after)
   )
   server.get(
     '/jobs',
-    { schema: { summary: 'Jobs, newest first', querystring: JobQuery, response: JobPage } },
+    about('Jobs, newest first', { querystring: JobQuery, response: JobPage }),
     async ({ user, query }, out) => {
       const found = jobList.page(user, { ...pageOf(query), orderBy: query.orderBy })
       const sized =
@@ -167,7 +163,7 @@ export function jobRoutes(server: Routes, service: Service): void {
   )
   server.post(
     '/jobs/filter',
-    { bodyLimit: SHORT_BODY_BYTES, schema: { summary: 'Jobs by text and state', body: Filter, response: JobPage } },
+    about('Jobs by text and state', { body: Filter, response: JobPage, bodyLimit: SHORT_BODY_BYTES }),
     async ({ user, body: { pagination, orderBy, text, state, brief } }, out) => {
       const page = pageOf(pagination ?? {})
       const states = state === undefined ? undefined : [state].flat().flatMap(statesNamed)
@@ -175,14 +171,10 @@ export function jobRoutes(server: Routes, service: Service): void {
       return await sendList(out, user, page, { ...jobList.page(user, { ...page, orderBy, wanted }), brief })
     }
   )
-  server.post(
-    '/jobs/runningTasks',
-    { schema: { summary: 'Running tasks', body: PageBody } },
-    async ({ user, body }) => {
-      const { items, pagination } = paged(jobList.running(user), body.pagination ?? {})
-      return { pagination, tasks: items }
-    }
-  )
+  server.post('/jobs/runningTasks', about('Running tasks', { body: PageBody }), async ({ user, body }) => {
+    const { items, pagination } = paged(jobList.running(user), body.pagination ?? {})
+    return { pagination, tasks: items }
+  })
   server.get('/jobs/templates', { schema: { hide: true, querystring: PageQuery } }, async ({ user, query }) => {
     const { items, pagination } = paged(await service.templates.list(user.id), query, TEMPLATE_ORDERINGS)
     return { pagination, data: items.map(({ id, description }) => ({ id, name: id, description })) }
@@ -191,7 +183,7 @@ export function jobRoutes(server: Routes, service: Service): void {
     const { price } = await orders.planOf(user, params.id, clientDisconnectSignal(out))
     return { estimation: { totalEstimation: price.total.typical } }
   })
-  server.get('/jobs/:id', { schema: { summary: 'A job', params: ById, response: JobReply } }, async request =>
+  server.get('/jobs/:id', about('A job', { params: ById, response: JobReply }), async request =>
     reply(request, jobList.get(request.user, request.params.id))
   )
 
@@ -201,14 +193,11 @@ export function jobRoutes(server: Routes, service: Service): void {
     schema: FastifySchema,
     run: (request: FastifyRequest<{ Params: Static<typeof ById>; Body: Body }>) => Promise<unknown>
   ): void => {
-    for (const [url, hide] of [
-      [`/jobs/:id/${name}`, false],
-      [`/jobs/${name}/:id`, true]
-    ] as const)
+    for (const url of [`/jobs/:id/${name}`, `/jobs/${name}/:id`])
       server.route({
         method: ['POST', 'PATCH'],
         url,
-        schema: { hide, params: ById, ...schema },
+        schema: { hide: !url.startsWith('/jobs/:'), params: ById, ...schema },
         handler: async request => await run(request as never)
       })
   }
@@ -237,14 +226,12 @@ export function jobRoutes(server: Routes, service: Service): void {
   verb(
     'abort',
     { summary: 'Stop a job, or delete one that never ran', querystring: StopQuery, response: GenericResponse },
-    async ({ user, params, query }) => {
-      await orders.abort(user, params.id, (query as Static<typeof StopQuery>).after)
-      return DONE
-    }
+    async ({ user, params, query }) =>
+      await done(orders.abort(user, params.id, (query as Static<typeof StopQuery>).after))
   )
   server.post(
     '/jobs/:id/retry',
-    { schema: { summary: 'Run what failed or is missing', params: ById, body: Retry, response: JobReply } },
+    about('Run what failed or is missing', { params: ById, body: Retry, response: JobReply }),
     async request => {
       const { user, keyId, params, body } = request
       return reply(request, await orders.retry(user, params.id, body, people.accessCheck({ user, keyId })))
@@ -252,7 +239,7 @@ export function jobRoutes(server: Routes, service: Service): void {
   )
   server.post(
     '/jobs/:id/update',
-    { schema: { summary: 'Change the settings of an unfinished job', params: ById, body: Update, response: JobReply } },
+    about('Change the settings of an unfinished job', { params: ById, body: Update, response: JobReply }),
     async request =>
       reply(request, await orders.update(request.user, request.params.id, request.body, people.accessCheck(request)))
   )
@@ -260,26 +247,19 @@ export function jobRoutes(server: Routes, service: Service): void {
     ['pause', 'Let running work finish, and start nothing new'],
     ['resume', 'Continue a paused job']
   ])
-    server.post(`/jobs/:id/${action}`, { schema: { summary, params: ById, response: JobReply } }, async request =>
+    server.post(`/jobs/:id/${action}`, about(summary, { params: ById, response: JobReply }), async request =>
       reply(request, await orders.setPaused(request.user, request.params.id, action === 'pause'))
     )
   server.delete(
     '/jobs/:id',
-    { schema: { summary: 'Remove a job that has ended, with its output', params: ById, response: GenericResponse } },
-    async ({ user, params }) => {
-      await orders.remove(user, params.id)
-      return DONE
-    }
+    about('Remove a job that has ended, with its output', { params: ById, response: GenericResponse }),
+    async ({ user, params }) => await done(orders.remove(user, params.id))
   )
   server.get(
     '/events',
-    {
-      schema: {
-        summary:
-          'Your jobs and their tasks after every change: as server-sent events if you accept those, else as lines',
-        response: streams('text/event-stream', 'application/x-ndjson')
-      }
-    },
+    about('Your jobs and their tasks after every change: as server-sent events if you accept those, else as lines', {
+      response: streams('text/event-stream', 'application/x-ndjson')
+    }),
     async ({ user, headers }, out) => {
       const format = headers.accept?.includes('text/event-stream') === true ? 'events' : 'lines'
       return await sendStreaming(out, format, feed.read(user, format, clientDisconnectSignal(out)), bytes => bytes)

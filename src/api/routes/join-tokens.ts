@@ -2,7 +2,7 @@ import { Type } from '@sinclair/typebox'
 import { NightshiftError } from '../../model/errors.ts'
 import { DAY_MS } from '../../model/units.ts'
 import type { Service } from '../../service/service.ts'
-import { ById, type Routes } from './common-schemas.ts'
+import { ById, forAdmins, type Routes } from './common-schemas.ts'
 
 const NewToken = Type.Object(
   {
@@ -14,21 +14,15 @@ const NewToken = Type.Object(
 const CreatedToken = Type.Object({ id: Type.String(), name: Type.String(), token: Type.String() })
 
 export function joinTokenRoutes(server: Routes, { joinTokens }: Service): void {
-  const config = { isForAdmins: true }
   server.post(
     '/join-tokens',
-    {
-      config,
-      schema: { summary: 'Create a join token for ephemeral workers', body: NewToken, response: CreatedToken }
-    },
+    forAdmins('Create a join token for ephemeral workers', { body: NewToken, response: CreatedToken }),
     async ({ body }) => await joinTokens.create(body.name, body.lifeMs)
   )
-  server.get('/join-tokens', { config, schema: { summary: 'Join tokens' } }, async () => ({
-    tokens: joinTokens.list()
-  }))
+  server.get('/join-tokens', forAdmins('Join tokens'), async () => ({ tokens: joinTokens.list() }))
   server.post(
     '/join-tokens/:id/revoke',
-    { config, schema: { summary: 'Revoke a join token and remove its workers', params: ById } },
+    forAdmins('Revoke a join token and remove its workers', { params: ById }),
     async ({ params: { id } }) => {
       if (!joinTokens.list().some(token => token.id === id))
         throw new NightshiftError('NS_E_KEY_UNKNOWN', `there is no join token ${id}`, {

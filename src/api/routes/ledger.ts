@@ -3,7 +3,7 @@ import { Type } from '@sinclair/typebox'
 import { BYC_PATTERN } from '../../model/bytechip.ts'
 import { PeerId } from '../../model/files.ts'
 import type { Service } from '../../service/service.ts'
-import { streams, type Routes } from './common-schemas.ts'
+import { about, type Routes, streams } from './common-schemas.ts'
 
 const userId = (without: string) =>
   Type.Optional(Type.String({ pattern: '^[\\w.@-]{1,64}$', description: `without it, ${without}`, examples: ['ada'] }))
@@ -25,38 +25,30 @@ export function ledgerRoutes(server: Routes, { coordinator: { ledger } }: Servic
   server.addHook('onRoute', route => {
     route.config = { ...route.config, isForAdmins: true }
   })
-  server.get('/accounts', { schema: { summary: 'All accounts, and whether the ledger balances' } }, async () => ({
+  server.get('/accounts', about('All accounts, and whether the ledger balances'), async () => ({
     accounts: ledger.accounts(),
     ledger: ledger.check()
   }))
   server.post(
     '/topup',
-    { schema: { summary: 'Issue ByteChips to the account of a user', body: TopUp } },
+    about('Issue ByteChips to the account of a user', { body: TopUp }),
     async ({ body, headers }) =>
       await ledger.topUp(body.amount, { user: body.userId, key: headers['idempotency-key']?.toString().slice(0, 200) })
   )
   server.post(
     '/links',
-    { schema: { summary: 'Let a user spend what a worker earns here; without a user, end that', body: Link } },
+    about('Let a user spend what a worker earns here; without a user, end that', { body: Link }),
     async ({ body }) => await ledger.linkWorker(body.worker, body.userId)
   )
-  server.get('/workers', { schema: { summary: 'What each worker was paid, and has confirmed' } }, async () =>
-    ledger.workers()
-  )
+  server.get('/workers', about('What each worker was paid, and has confirmed'), async () => ledger.workers())
   server.get(
     '/entries',
-    { schema: { summary: 'Entries of the ledger, newest first', querystring: EntryQuery } },
+    about('Entries of the ledger, newest first', { querystring: EntryQuery }),
     async ({ query }) => ({ entries: await ledger.transactions(query.limit ?? 50, query.account) })
   )
   server.get(
     '/journal',
-    {
-      schema: {
-        summary: 'The journal, as lines of JSON',
-        querystring: JournalQuery,
-        response: streams('application/x-ndjson')
-      }
-    },
+    about('The journal, as lines of JSON', { querystring: JournalQuery, response: streams('application/x-ndjson') }),
     async ({ query }, reply) => {
       const lines = query.since === undefined ? ledger.journal() : ledger.journalSinceCheckpoint()
       const text = async function* (): AsyncGenerator<string> {
@@ -65,19 +57,13 @@ export function ledgerRoutes(server: Routes, { coordinator: { ledger } }: Servic
       return await reply.header('content-type', 'application/x-ndjson').send(Readable.from(text()))
     }
   )
-  server.post(
-    '/checkpoint',
-    { schema: { summary: 'Sign the balances as they are now' } },
-    async () => await ledger.takeCheckpoint()
-  )
+  server.post('/checkpoint', about('Sign the balances as they are now'), async () => await ledger.takeCheckpoint())
   server.get(
     '/checkpoint',
-    { schema: { summary: 'The last checkpoint, with its balances' } },
+    about('The last checkpoint, with its balances'),
     async (_, reply) => await reply.header('content-type', 'application/json').send(await ledger.lastCheckpoint())
   )
-  server.post(
-    '/adopt_receipts',
-    { schema: { summary: 'Restore lost payments from the receipts that workers hold' } },
-    async () => ({ adopted: await ledger.adoptReceipts() })
-  )
+  server.post('/adopt_receipts', about('Restore lost payments from the receipts that workers hold'), async () => ({
+    adopted: await ledger.adoptReceipts()
+  }))
 }

@@ -3,7 +3,7 @@ import type { LogLine } from '../../coordinator/io/job-logs.ts'
 import { chunkTaskId } from '../../model/task.ts'
 import type { Service } from '../../service/service.ts'
 import { clientDisconnectSignal } from '../server.ts'
-import { type Routes } from './common-schemas.ts'
+import { about, type Routes } from './common-schemas.ts'
 
 const LogInput = Type.Object({
   jobId: Type.String({ maxLength: 64 }),
@@ -25,11 +25,17 @@ const Logs = Type.Object({
   taskrunner: Type.Record(Type.String(), Type.Object({ logs: Type.Array(Log) }))
 })
 
+/** Engines log under these pseudo chunk indexes. */
+const ENGINE_OF_CHUNK: Readonly<Record<number, 'partitioner' | 'assembler'>> = {
+  [-1]: 'partitioner',
+  [-2]: 'assembler'
+}
+
 /** Log search across a job's blocks. */
 export function logRoutes(server: Routes, { jobList }: Service): void {
   server.post(
     '/logs',
-    { schema: { summary: 'Logs by service, task, level and text', body: LogInput, response: Logs } },
+    about('Logs by service, task, level and text', { body: LogInput, response: Logs }),
     async ({ user, body: { jobId, taskIds = [], levels = [], services = [], text = '' } }, reply) => {
       const { id } = jobList.get(user, jobId).order
       const wanted = new Set(taskIds)
@@ -38,19 +44,15 @@ export function logRoutes(server: Routes, { jobList }: Service): void {
       if (!jobs.has(id)) return found
       let [count, chars] = [0, 0]
       for await (const line of jobs.log(id, { follow: false }, clientDisconnectSignal(reply))) {
-        const [service, task] =
-          line.chunk === -1
-            ? ['partitioner', '']
-            : line.chunk === -2
-              ? ['assembler', '']
-              : ['taskrunner', chunkTaskId({ jobId: id, chunk: line.chunk })]
+        const service = ENGINE_OF_CHUNK[line.chunk] ?? 'taskrunner'
+        const task = service === 'taskrunner' ? chunkTaskId({ jobId: id, chunk: line.chunk }) : ''
         const log = publishedLog(line, service)
         if (services.length > 0 && !services.includes(service)) continue
         if (wanted.size > 0 && !wanted.has(task) && !wanted.has(String(line.chunk))) continue
         if (levels.length > 0 && !levels.includes(log.level)) continue
         if (!log.log.includes(text)) continue
         if (service === 'taskrunner') (found.taskrunner[task] ??= { logs: [] }).logs.push(log)
-        else found[service as 'partitioner' | 'assembler'].push(log)
+        else found[service].push(log)
         // JSON escaping can expand a character sixfold.
         chars += JSON.stringify(log.log).length
         if (++count >= MAX_LOGS || chars >= MAX_CHARS) break

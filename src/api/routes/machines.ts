@@ -2,7 +2,7 @@ import { Type } from '@sinclair/typebox'
 import { NightshiftError } from '../../model/errors.ts'
 import type { User } from '../../service/records.ts'
 import type { Service } from '../../service/service.ts'
-import { ById, type Routes } from './common-schemas.ts'
+import { about, ById, forAdmins, type Routes } from './common-schemas.ts'
 
 /** Default lifetime of a join code. */
 const JOIN_CODE_MS = 3_600_000
@@ -25,8 +25,6 @@ const JoinCodeResponse = Type.Object({
 
 /** The coordinator itself and its workers. */
 export function machineRoutes(server: Routes, { coordinator, joinCodes, problems, takeSnapshot }: Service): void {
-  const about = (summary: string) => ({ schema: { summary } })
-  const aboutOne = (summary: string) => ({ schema: { summary, params: ById } })
   /** Evidence contains result hashes, which allow guessing attacks, so other members must not see it. */
   const mayBeSeenBy =
     ({ id, role }: User) =>
@@ -49,7 +47,7 @@ export function machineRoutes(server: Routes, { coordinator, joinCodes, problems
     machines: coordinator.workers(),
     sharedAddress: coordinator.sharedAddress()
   }))
-  server.get('/machines/:id', aboutOne('One worker, with its incidents'), async ({ params, user }) => {
+  server.get('/machines/:id', about('One worker, with its incidents', { params: ById }), async ({ params, user }) => {
     const found = coordinator.worker(params.id)
     if (found === undefined || user.role === 'admin') return found
     const { machine, incidents, evidence } = found
@@ -57,52 +55,47 @@ export function machineRoutes(server: Routes, { coordinator, joinCodes, problems
     // Per-app counts would reveal other users' app names.
     return { machine, passes: {}, incidents: incidents.filter(isShown), evidence: evidence.filter(isShown) }
   })
-  for (const [method, isOwn] of [
-    ['PUT', true],
-    ['DELETE', false]
-  ] as const)
-    server.route({
-      method,
-      url: '/machines/:id/own',
-      config: { isForAdmins: true },
-      ...aboutOne(isOwn ? 'Mark a worker as your own' : 'Unmark a worker as your own'),
-      handler: async ({ params }) => await coordinator.setOwnMachine(params.id, isOwn)
-    })
+  server.put(
+    '/machines/:id/own',
+    forAdmins('Mark a worker as your own', { params: ById }),
+    async ({ params }) => await coordinator.setOwnMachine(params.id, true)
+  )
+  server.delete(
+    '/machines/:id/own',
+    forAdmins('Unmark a worker as your own', { params: ById }),
+    async ({ params }) => await coordinator.setOwnMachine(params.id, false)
+  )
   server.put(
     '/machines/:id/dismissed',
-    { config: { isForAdmins: true }, schema: { summary: 'Dismiss a worker', params: ById, body: Dismissal } },
+    forAdmins('Dismiss a worker', { params: ById, body: Dismissal }),
     async ({ params, body }) => await coordinator.dismiss(params.id, true, body.atOnce)
   )
   server.delete(
     '/machines/:id/dismissed',
-    { config: { isForAdmins: true }, ...aboutOne('Reinstate a dismissed worker') },
+    forAdmins('Reinstate a dismissed worker', { params: ById }),
     async ({ params }) => await coordinator.dismiss(params.id, false)
   )
   server.put(
     '/machines/:id/vouched',
-    { config: { isForAdmins: true }, ...aboutOne('Count a worker as a host of its own, whatever its address') },
+    forAdmins('Count a worker as a host of its own, whatever its address', { params: ById }),
     async ({ params }) => await coordinator.setVouched(params.id, true)
   )
   server.delete(
     '/machines/:id/vouched',
-    { config: { isForAdmins: true }, ...aboutOne('Count a worker by its address again') },
+    forAdmins('Count a worker by its address again', { params: ById }),
     async ({ params }) => await coordinator.setVouched(params.id, false)
   )
   server.post(
     '/machines/:id/pardon',
-    { config: { isForAdmins: true }, ...aboutOne("Lift a worker's strikes, bans and exclusions") },
+    forAdmins("Lift a worker's strikes, bans and exclusions", { params: ById }),
     async ({ params }) => await coordinator.pardon(params.id)
   )
   server.post(
     '/join-codes',
-    {
-      config: { isForAdmins: true },
-      schema: {
-        summary: 'Make a code with which machines join as yours: "nightshift join CODE"',
-        body: JoinCodeRequest,
-        response: JoinCodeResponse
-      }
-    },
+    forAdmins('Make a code with which machines join as yours: "nightshift join CODE"', {
+      body: JoinCodeRequest,
+      response: JoinCodeResponse
+    }),
     async ({ body }) => joinCodes.create(body.lifeMs ?? JOIN_CODE_MS)
   )
   server.get('/incidents', about('Wrong results and what followed'), async ({ user }) => ({

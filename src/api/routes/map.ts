@@ -8,7 +8,7 @@ import { OWNER } from '../../service/users.ts'
 import { Nightshift } from '../../sdk/client/nightshift.ts'
 import { sendStreaming } from '../streaming-response.ts'
 import { clientDisconnectSignal } from '../server.ts'
-import { type Routes, streams } from './common-schemas.ts'
+import { forAdmins, type Routes, streams } from './common-schemas.ts'
 
 /** One line of the response. The last is a summary or an error. */
 export type MapLine =
@@ -29,14 +29,10 @@ const Body = Type.Object(
 export function mapRoute(server: Routes, localToken: string | undefined): void {
   server.post(
     '/map',
-    {
-      config: { isForAdmins: true },
-      schema: {
-        summary: "Run a command for each input in a directory of the coordinator's machine; answers lines of JSON",
-        body: Body,
-        response: streams('application/x-ndjson')
-      }
-    },
+    forAdmins("Run a command for each input in a directory of the coordinator's machine; answers lines of JSON", {
+      body: Body,
+      response: streams('application/x-ndjson')
+    }),
     async ({ body, user, keyId, tokenId, socket: { localPort } }, reply) => {
       // An administrator can issue a key in the owner's name.
       const isOwner = user.id === OWNER && keyId === undefined && tokenId === undefined

@@ -5,7 +5,7 @@ import { NewChunkSchema } from '../../model/open-job.ts'
 import type { Service } from '../../service/service.ts'
 import { Watchdog } from '../../util/deadline.ts'
 import { clientDisconnectSignal, SHORT_BODY_BYTES } from '../server.ts'
-import { ById, DONE, GenericResponse, type Routes } from './common-schemas.ts'
+import { about, ById, done, GenericResponse, type Routes } from './common-schemas.ts'
 import { changeOf, JobChange, JobReply, jobReply, StopQuery } from './job-schemas.ts'
 
 /** Less than the idle timeouts of common proxies. */
@@ -21,22 +21,23 @@ const NewChunks = Type.Object({ chunks: Type.Array(NewChunkSchema, { maxItems: L
 export function openJobRoutes(server: Routes, { openJobs, people }: Service): void {
   server.post(
     '/jobs/open',
-    { schema: { summary: 'Start an open job, or find yours of this name', body: JobChange, response: JobReply } },
+    about('Start an open job, or find yours of this name', { body: JobChange, response: JobReply }),
     async request => jobReply(await openJobs.open(request.user, changeOf(request.body), people.accessCheck(request)))
   )
   server.post(
     '/jobs/:id/chunks',
-    {
-      bodyLimit: LIMITS.largeBodyBytes,
-      schema: { summary: 'Add chunks to an open job: all of them, or none', params: ById, body: NewChunks }
-    },
+    about('Add chunks to an open job: all of them, or none', {
+      params: ById,
+      body: NewChunks,
+      bodyLimit: LIMITS.largeBodyBytes
+    }),
     async request => ({
       chunks: await openJobs.add(request.user, request.params.id, request.body.chunks, people.accessCheck(request))
     })
   )
   server.get(
     '/jobs/:id/result-events',
-    { schema: { summary: 'Accepted and revoked results, and failed chunks', params: ById, querystring: FeedQuery } },
+    about('Accepted and revoked results, and failed chunks', { params: ById, querystring: FeedQuery }),
     async ({ user, params, query: { after, wait = 0 } }, reply) => {
       const waiting = new Watchdog(wait * 1000, () => new Error('waited'), clientDisconnectSignal(reply))
       return await openJobs.results(user, params.id, after, waiting.signal).finally(() => waiting.close())
@@ -44,35 +45,22 @@ export function openJobRoutes(server: Routes, { openJobs, people }: Service): vo
   )
   server.post(
     '/jobs/:id/consume',
-    {
-      bodyLimit: SHORT_BODY_BYTES,
-      schema: {
-        summary: 'Store the cursor of an open job; the results before it may be released',
-        params: ById,
-        body: Type.Object({ cursor: Count }),
-        response: GenericResponse
-      }
-    },
-    async ({ user, params, body }) => {
-      await openJobs.consume(user, params.id, body.cursor)
-      return DONE
-    }
+    about('Store the cursor of an open job; the results before it may be released', {
+      params: ById,
+      body: Type.Object({ cursor: Count }),
+      response: GenericResponse,
+      bodyLimit: SHORT_BODY_BYTES
+    }),
+    async ({ user, params, body }) => await done(openJobs.consume(user, params.id, body.cursor))
   )
   server.post(
     '/jobs/:id/close',
-    { schema: { summary: 'Take no more chunks, and complete the others', params: ById, response: JobReply } },
+    about('Take no more chunks, and complete the others', { params: ById, response: JobReply }),
     async ({ user, params }) => jobReply(await openJobs.close(user, params.id))
   )
   server.post(
     '/jobs/:id/finish',
-    {
-      schema: {
-        summary: 'End as a success with what is computed',
-        params: ById,
-        querystring: StopQuery,
-        response: JobReply
-      }
-    },
+    about('End as a success with what is computed', { params: ById, querystring: StopQuery, response: JobReply }),
     async ({ user, params, query }) => jobReply(await openJobs.finish(user, params.id, query.after))
   )
 }

@@ -1,7 +1,7 @@
 import { Type } from '@sinclair/typebox'
 import { MAX_ABOUT_CHARS, MAX_NEWS_CHARS, MAX_TITLE_CHARS, type PageSettings } from '../../model/lab-page.ts'
 import type { Service } from '../../service/service.ts'
-import { ById, type Routes } from './common-schemas.ts'
+import { ById, forAdmins, type Routes } from './common-schemas.ts'
 
 const closed = { additionalProperties: false }
 const About = Type.Object({ about: Type.String({ maxLength: MAX_ABOUT_CHARS, description: 'Markdown' }) }, closed)
@@ -21,54 +21,53 @@ export interface PageStatus extends PageSettings {
 
 /** What the lab's public page shows. Every route answers with the settings. */
 export function pageSettingsRoutes(server: Routes, { page, invitations }: Service): void {
-  const config = { isForAdmins: true }
   const status = (): PageStatus => ({ link: invitations.forWeb()[0]?.link, ...page.settings })
   const after = async (change: Promise<void>): Promise<PageStatus> => await change.then(status)
-  server.get('/page', { config, schema: { summary: 'The settings of the public page' } }, async () => status())
+  server.get('/page', forAdmins('The settings of the public page'), async () => status())
   server.put(
     '/page/about',
-    { config, schema: { summary: 'Describe the lab on the public page', body: About } },
+    forAdmins('Describe the lab on the public page', { body: About }),
     async ({ body }) => await after(page.setAbout(body.about))
   )
   server.put(
     '/page/jobs/:id',
-    { config, schema: { summary: "Show a job's progress on the public page", params: ById, body: Title } },
+    forAdmins("Show a job's progress on the public page", { params: ById, body: Title }),
     async ({ user, params, body }) => await after(page.showJob(user, params.id, body.title))
   )
   server.delete(
     '/page/jobs/:id',
-    { config, schema: { summary: 'Take a job off the public page', params: ById } },
+    forAdmins('Take a job off the public page', { params: ById }),
     async ({ user, params }) => await after(page.removeJob(user, params.id))
   )
   server.delete(
     '/page/names/:id',
-    { config, schema: { summary: "Erase a volunteer's or a team's name", params: ById } },
+    forAdmins("Erase a volunteer's or a team's name", { params: ById }),
     async ({ params }) => await after(page.erase(params.id))
   )
   server.post(
     '/page/news',
-    { config, schema: { summary: 'Add dated news to the public page', body: News } },
+    forAdmins('Add dated news to the public page', { body: News }),
     async ({ body }) => await after(page.addNews(body.text))
   )
   server.delete(
     '/page/news/:id',
-    { config, schema: { summary: 'Remove news by its position; 1 is the newest', params: ById } },
+    forAdmins('Remove news by its position; 1 is the newest', { params: ById }),
     async ({ params }) => await after(page.removeNews(params.id))
   )
   server.put(
     '/page/picture',
-    { config, schema: { summary: 'Show a picture on the public page', body: Picture } },
+    forAdmins('Show a picture on the public page', { body: Picture }),
     async ({ body }) => await after(page.setPicture(body.sha256, body.title))
   )
   server.put(
     '/page/download',
-    { config, schema: { summary: 'Offer a bundle on the public page', body: Download } },
+    forAdmins('Offer a bundle on the public page', { body: Download }),
     async ({ body }) => await after(page.setDownload(body))
   )
   for (const what of ['picture', 'download'] as const)
     server.delete(
       `/page/${what}`,
-      { config, schema: { summary: `Take the ${what} off the public page` } },
+      forAdmins(`Take the ${what} off the public page`),
       async () => await after(page.remove(what))
     )
   for (const [method, isIn] of [
@@ -78,18 +77,15 @@ export function pageSettingsRoutes(server: Routes, { page, invitations }: Servic
     server.route({
       method,
       url: '/page/hidden/:id',
-      config,
-      schema: { summary: isIn ? 'Leave a name out of the rankings' : 'Rank a name again', params: ById },
+      ...forAdmins(isIn ? 'Leave a name out of the rankings' : 'Rank a name again', { params: ById }),
       handler: async ({ params }) => await after(page.setHidden(params.id, isIn))
     })
     server.route({
       method,
       url: '/page/allowed/:id',
-      config,
-      schema: {
-        summary: isIn ? 'Let a room of computers lend from one IP address' : 'Give an IP address the usual limits',
+      ...forAdmins(isIn ? 'Let a room of computers lend from one IP address' : 'Give an IP address the usual limits', {
         params: ById
-      },
+      }),
       handler: async ({ params }) => await after(page.setAllowed(params.id, isIn))
     })
   }

@@ -3,7 +3,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { PoolEnvironmentSchema, PoolSettingsSchema, ScalingSchema, WorkerSizeSchema } from '../../model/pool.ts'
 import type { Service } from '../../service/service.ts'
 import { OWNER } from '../../service/users.ts'
-import { ById, type Routes } from './common-schemas.ts'
+import { about, ById, forAdmins, type Routes } from './common-schemas.ts'
 
 const NewPool = Type.Object({ settings: PoolSettingsSchema, env: PoolEnvironmentSchema })
 const ScalingQuery = Type.Object({
@@ -19,18 +19,16 @@ export function poolRoutes(server: Routes, { pools }: Service): void {
       remedy: 'run "nightshift pool" there, without an API key'
     })
   })
-  server.get('/pools', { schema: { summary: 'Slurm pools' } }, async () => ({ pools: pools.list() }))
-  server.post('/pools', { schema: { summary: 'Add a Slurm pool', body: NewPool } }, async ({ body }) => ({
+  server.get('/pools', about('Slurm pools'), async () => ({ pools: pools.list() }))
+  server.post('/pools', about('Add a Slurm pool', { body: NewPool }), async ({ body }) => ({
     pool: await pools.add(body.settings, body.env)
   }))
-  server.post(
-    '/pools/:id/resume',
-    { schema: { summary: 'Resume a paused pool', params: ById } },
-    async ({ params }) => ({ pool: await pools.resume(params.id) })
-  )
+  server.post('/pools/:id/resume', about('Resume a paused pool', { params: ById }), async ({ params }) => ({
+    pool: await pools.resume(params.id)
+  }))
   server.delete(
     '/pools/:id',
-    { schema: { summary: 'Remove a pool and cancel its allocations', params: ById } },
+    about('Remove a pool and cancel its allocations', { params: ById }),
     async ({ params }) => ({ pool: await pools.remove(params.id) })
   )
 }
@@ -38,14 +36,11 @@ export function poolRoutes(server: Routes, { pools }: Service): void {
 export function scalingRoute(server: Routes, { pools }: Service): void {
   server.get(
     '/scaling',
-    {
-      config: { isForAdmins: true, isForMonitoring: true },
-      schema: {
-        summary: 'Ephemeral workers wanted, for autoscalers',
-        querystring: ScalingQuery,
-        response: ScalingSchema
-      }
-    },
+    forAdmins('Ephemeral workers wanted, for autoscalers', {
+      querystring: ScalingQuery,
+      response: ScalingSchema,
+      config: { isForMonitoring: true }
+    }),
     async ({ query: { token, ...size } }) => pools.scaling(size, token)
   )
 }

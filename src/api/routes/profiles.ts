@@ -10,7 +10,7 @@ import { shortPeer } from '../../model/labels.ts'
 import type { User } from '../../service/records.ts'
 import { ProfileCache } from '../../service/profile-cache.ts'
 import type { NodeService } from '../../node/node-service.ts'
-import { ById, type Routes } from './common-schemas.ts'
+import { about, ById, type Routes } from './common-schemas.ts'
 
 const TableQuery = Type.Object({
   orderBy: Type.Optional(Choice(TASK_SORT_KEYS.flatMap(key => [key, `${key} asc`, `${key} desc`]))),
@@ -32,7 +32,7 @@ export function profileRoutes(server: Routes, { jobList, commands: { history }, 
 
   server.get(
     '/jobs/:id/profile',
-    { schema: { summary: 'Machine, duration, CPU and memory of each chunk', params: ById, querystring: TableQuery } },
+    about('Machine, duration, CPU and memory of each chunk', { params: ById, querystring: TableQuery }),
     async ({ user, url, params, query: { orderBy = 'chunk', state, offset = 0, limit = 100 } }) => {
       const [sortKey, direction] = orderBy.split(' ') as [TaskSortKey, string?]
       const names = new Map(coordinator.workers().map(({ peer, name }) => [peer, `${name} ${shortPeer(peer)}`]))
@@ -43,7 +43,7 @@ export function profileRoutes(server: Routes, { jobList, commands: { history }, 
   )
   server.get(
     '/jobs/:id/timeline',
-    { schema: { summary: 'What ran on each machine, and when', params: ById, querystring: WindowQuery } },
+    about('What ran on each machine, and when', { params: ById, querystring: WindowQuery }),
     async ({ user, url, params, query }) => {
       if ((query.from ?? 0) >= (query.to ?? Infinity))
         throw new NightshiftError('NS_E_USAGE', '"to" must be later than "from"', {
@@ -55,7 +55,7 @@ export function profileRoutes(server: Routes, { jobList, commands: { history }, 
   )
   server.get(
     '/machines/:id/load',
-    { schema: { summary: "A worker's recent load, and your tasks on it", params: ById } },
+    about("A worker's recent load, and your tasks on it", { params: ById }),
     async ({ user, params }): Promise<MachineActivity> => {
       const { peer, samples, running } = coordinator.activity(params.id)
       const tasks = [...running, ...history.runningOn(peer)]

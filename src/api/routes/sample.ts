@@ -5,7 +5,7 @@ import type { Service } from '../../service/service.ts'
 import { PACKAGE_ROOT } from '../../util/program-files.ts'
 import { withFilesStored } from './blocks.ts'
 import { JobReply, jobReply } from './job-schemas.ts'
-import type { Routes } from './common-schemas.ts'
+import { about, type Routes } from './common-schemas.ts'
 
 /** Tiles per side: enough to spread across machines, few enough for one to finish in a minute. */
 const TILES = 5
@@ -14,16 +14,13 @@ const BLOCKS = ['mandelbrot-tile', 'png-mosaic']
 /** A sample job that needs no input, runs on any machine and renders an image. */
 export function sampleRoutes(server: Routes, { coordinator, orders, people }: Service): void {
   const push = async (user: User, name: string): Promise<string> => {
-    const block = await withFilesStored(
-      coordinator.content,
-      user,
-      await readBlock(join(PACKAGE_ROOT, 'examples', name))
-    )
+    const directory = await readBlock(join(PACKAGE_ROOT, 'examples', name))
+    const block = await withFilesStored(coordinator.content, user, directory)
     return `sha256:${(await coordinator.blocks.push({ ...block, register: false })).hash}`
   }
   server.post(
     '/sample',
-    { schema: { summary: 'Run a sample job that renders an image', response: JobReply } },
+    about('Run a sample job that renders an image', { response: JobReply }),
     async ({ user, keyId }) => {
       const [app = '', assembler = ''] = await Promise.all(BLOCKS.map(async name => await push(user, name)))
       const side = Array.from({ length: TILES }, (_, i) => i)

@@ -4,7 +4,7 @@ import type { FastifyReply, FastifyRequest } from 'fastify'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Sessions } from '../../service/sessions.ts'
 import type { Session } from '../../service/records.ts'
-import { DONE, GenericResponse, Time, timeOf, type Routes } from './common-schemas.ts'
+import { about, DONE, GenericResponse, type Routes, Time, timeOf } from './common-schemas.ts'
 
 /** Carries the session's second secret, which only the dashboard's origin can read or send (CSRF protection). */
 const PROOF_HEADER = 'x-nightshift-page'
@@ -62,7 +62,7 @@ const LinkReply = Type.Object({ url: Type.String({ description: 'signs one brows
 export function dashboardSessionRoutes(server: Routes, access: DashboardAccess): void {
   server.post(
     '/page_link',
-    { schema: { summary: 'Create a one-time sign-in link for the dashboard', response: LinkReply } },
+    about('Create a one-time sign-in link for the dashboard', { response: LinkReply }),
     async request => {
       const { code, endsAt } = access.sessions.link(access.whoAsks(request))
       // URL fragments are not sent to servers, so the code stays out of logs.
@@ -71,28 +71,25 @@ export function dashboardSessionRoutes(server: Routes, access: DashboardAccess):
   )
   server.post(
     '/session',
-    {
-      config: { isPublic: true, rateLimit: { max: 60 } },
-      schema: { summary: 'Sign a browser in, with a link or an API key', security: [], body: SignIn, response: Signed }
-    },
+    about('Sign a browser in, with a link or an API key', {
+      security: [],
+      body: SignIn,
+      response: Signed,
+      config: { isPublic: true, rateLimit: { max: 60 } }
+    }),
     async (request, reply) => {
       requireSameOrigin(request)
       const { cookie, proof, endsAt } = await signIn(request, access)
-      return await withCookie(request, reply, cookieName(access), cookie, endsAt).send({
-        proof,
-        expiresAt: timeOf(endsAt)
-      })
+      setCookie(reply, access, cookie, endsAt)
+      return await reply.send({ proof, expiresAt: timeOf(endsAt) })
     }
   )
-  server.delete(
-    '/session',
-    { schema: { summary: 'Sign this browser out', response: GenericResponse } },
-    async (request, reply) => {
-      const session = sessionOf(request, access)
-      if (session !== undefined) await access.sessions.end(session)
-      return await withCookie(request, reply, cookieName(access), '', 0).send(DONE)
-    }
-  )
+  server.delete('/session', about('Sign this browser out', { response: GenericResponse }), async (request, reply) => {
+    const session = sessionOf(request, access)
+    if (session !== undefined) await access.sessions.end(session)
+    setCookie(reply, access, '', 0)
+    return await reply.send(DONE)
+  })
 }
 
 async function signIn(request: FastifyRequest, access: DashboardAccess) {
@@ -113,17 +110,8 @@ async function signIn(request: FastifyRequest, access: DashboardAccess) {
   return await sessions.begin(userOfKey(given.apiKey), isSecure)
 }
 
-function withCookie(
-  request: FastifyRequest,
-  reply: FastifyReply,
-  name: string,
-  value: string,
-  endsAt: number
-): FastifyReply {
-  const secure = request.protocol === 'https'
-  const expires = new Date(endsAt)
-  return reply.header(
-    'set-cookie',
-    stringifySetCookie({ name, value, httpOnly: true, sameSite: 'strict', path: '/v1/', secure, expires })
-  )
+function setCookie(reply: FastifyReply, access: DashboardAccess, value: string, endsAt: number): void {
+  const secure = reply.request.protocol === 'https'
+  const attributes = { httpOnly: true, sameSite: 'strict', path: '/v1/', secure, expires: new Date(endsAt) } as const
+  reply.header('set-cookie', stringifySetCookie({ name: cookieName(access), value, ...attributes }))
 }

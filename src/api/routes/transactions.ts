@@ -130,21 +130,11 @@ async function transfersOf(ledger: LedgerAccess, own: string): Promise<readonly 
 const rounded = (byc: number): number => Math.round(byc * 1e9) / 1e9
 
 export function csvOf(transactions: readonly TransactionView[]): string {
-  const rows = transactions.map(row =>
-    [
-      row.id,
-      row.createdAt,
-      row.accountFrom,
-      row.accountTo,
-      row.amount,
-      row.transactionType,
-      row.relatedEntity.id,
-      row.notes,
-      row.balance
-    ]
-      .map(csvField)
-      .join(',')
-  )
+  const rows = transactions.map(row => {
+    const { id, createdAt, accountFrom, accountTo, amount, transactionType, relatedEntity, notes, balance } = row
+    const fields = [id, createdAt, accountFrom, accountTo, amount, transactionType, relatedEntity.id, notes, balance]
+    return fields.map(csvField).join(',')
+  })
   return ['id,time,from,to,amount,type,job,notes,balance', ...rows, ''].join('\r\n')
 }
 

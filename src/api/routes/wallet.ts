@@ -4,7 +4,20 @@ import { BYC_PATTERN } from '../../model/bytechip.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Coupon } from '../../service/records.ts'
 import type { Service } from '../../service/service.ts'
-import { PageBody, PageQuery, Pagination, Time, paged, streams, timeOf, type Routes } from './common-schemas.ts'
+import {
+  about,
+  DONE,
+  forAdmins,
+  GenericResponse,
+  PageBody,
+  paged,
+  PageQuery,
+  Pagination,
+  type Routes,
+  streams,
+  Time,
+  timeOf
+} from './common-schemas.ts'
 import { csvOf, Transaction, TRANSACTION_ORDERINGS, transactionsOf } from './transactions.ts'
 
 const Balance = Type.Object({
@@ -34,21 +47,16 @@ export function walletRoutes(server: Routes, service: Service): void {
   balanceRoute(server, service)
   server.get(
     '/transactions',
-    {
-      schema: { summary: 'Your transactions, newest first', querystring: TransactionQuery, response: TransactionPage }
-    },
+    about('Your transactions, newest first', { querystring: TransactionQuery, response: TransactionPage }),
     async ({ user, query }) => {
-      const { items, pagination } = paged(
-        await transactionsOf(ledger, user.id, query.net),
-        query,
-        TRANSACTION_ORDERINGS
-      )
+      const rows = await transactionsOf(ledger, user.id, query.net)
+      const { items, pagination } = paged(rows, query, TRANSACTION_ORDERINGS)
       return { pagination, data: [...items] }
     }
   )
   server.post(
     '/transactions/filter',
-    { schema: { summary: 'Filter your transactions', body: Filter, response: TransactionPage } },
+    about('Filter your transactions', { body: Filter, response: TransactionPage }),
     async ({ user, body: { pagination: page = {}, orderBy, transactionType, jobId, from, to, net } }) => {
       const found = (await transactionsOf(ledger, user.id, net)).filter(
         row =>
@@ -63,7 +71,7 @@ export function walletRoutes(server: Routes, service: Service): void {
   )
   server.get(
     '/transactions/csv',
-    { schema: { summary: 'Your transactions as CSV', querystring: NetQuery, response: streams('text/csv') } },
+    about('Your transactions as CSV', { querystring: NetQuery, response: streams('text/csv') }),
     async ({ user, query }, reply) =>
       await reply
         .headers({
@@ -78,20 +86,16 @@ export function walletRoutes(server: Routes, service: Service): void {
 
 /** ByteNite clients also request this under `/customer/wallet`. */
 export function balanceRoute(server: Routes, { coordinator: { ledger } }: Service, url = '/balance'): void {
-  server.get(
-    url,
-    { schema: { hide: url !== '/balance', summary: 'Your balance', response: Balance } },
-    async ({ user }) => {
-      const accountId = userAccount(user.id)
-      const account = ledger.funds(user.id)
-      return {
-        accountId,
-        totalBalance: Number(account.balance),
-        availableBalance: Number(account.available),
-        amountDue: 0
-      }
+  server.get(url, about('Your balance', { hide: url !== '/balance', response: Balance }), async ({ user }) => {
+    const accountId = userAccount(user.id)
+    const account = ledger.funds(user.id)
+    return {
+      accountId,
+      totalBalance: Number(account.balance),
+      availableBalance: Number(account.available),
+      amountDue: 0
     }
-  )
+  })
 }
 
 const Currency = Type.String({ pattern: '^[A-Za-z]{3}$', examples: ['USD'] })
@@ -113,7 +117,7 @@ const NewRate = Type.Object({
 function rateRoutes(server: Routes, { coupons }: Service): void {
   server.get(
     '/exchange_rate',
-    { schema: { summary: 'The exchange rate', querystring: RateQuery, response: Rate } },
+    about('The exchange rate', { querystring: RateQuery, response: Rate }),
     async ({ query: { currency, currencyAmount = 1 } }) => {
       const rate = await coupons.rate()
       if (rate === undefined || (currency ?? rate.currency).toUpperCase() !== rate.currency)
@@ -128,10 +132,7 @@ function rateRoutes(server: Routes, { coupons }: Service): void {
   )
   server.put(
     '/exchange_rate',
-    {
-      config: { isForAdmins: true },
-      schema: { summary: 'Set what a ByteChip costs', body: NewRate, response: NewRate }
-    },
+    forAdmins('Set what a ByteChip costs', { body: NewRate, response: NewRate }),
     async ({ body: { currency, price } }) => {
       const rate = { currency: currency.toUpperCase(), price }
       await coupons.setRate(rate)
@@ -150,20 +151,13 @@ const CouponSchema = Type.Object({
 })
 export type CouponView = Static<typeof CouponSchema>
 
-const publishedCoupon = ({
-  id,
-  amount,
-  createdAt,
-  expiresAt,
-  redeemedBy,
-  redeemedAt
-}: Coupon): Static<typeof CouponSchema> => ({
-  id,
-  amount,
-  createdAt: timeOf(createdAt),
-  expiresAt: timeOf(expiresAt),
-  redeemedBy: redeemedBy ?? null,
-  redeemedAt: timeOf(redeemedAt)
+const publishedCoupon = (coupon: Coupon): CouponView => ({
+  id: coupon.id,
+  amount: coupon.amount,
+  createdAt: timeOf(coupon.createdAt),
+  expiresAt: timeOf(coupon.expiresAt),
+  redeemedBy: coupon.redeemedBy ?? null,
+  redeemedAt: timeOf(coupon.redeemedAt)
 })
 const NewCoupon = Type.Object({
   amount: Type.String({ pattern: BYC_PATTERN.source, description: 'ByteChips', examples: ['100'] }),
@@ -174,48 +168,32 @@ const NewCoupon = Type.Object({
 /** ByteNite's name for this field is unknown, so all plausible ones are accepted. */
 const Code = Type.Optional(Type.String({ minLength: 1, maxLength: 100 }))
 const Redeem = Type.Object({ couponCode: Code, coupon: Code, code: Code })
-const Redeemed = Type.Object({
-  ok: Type.Boolean(),
-  requestId: Type.String(),
-  message: Type.String(),
-  error: Type.Null(),
-  amount: Type.Number({ description: 'ByteChips' })
-})
+const Redeemed = Type.Object({ ...GenericResponse.properties, amount: Type.Number({ description: 'ByteChips' }) })
 
 function couponRoutes(server: Routes, { coupons }: Service): void {
-  const admins = { isForAdmins: true }
   server.post(
     '/redeem_coupon',
-    { config: { rateLimit: { max: 30 } }, schema: { summary: 'Redeem a coupon', body: Redeem, response: Redeemed } },
+    about('Redeem a coupon', { body: Redeem, response: Redeemed, config: { rateLimit: { max: 30 } } }),
     async ({ user, body: { couponCode, coupon, code } }) => {
       const { amount } = await coupons.redeem(user.id, couponCode ?? coupon ?? code ?? '')
-      return { ok: true, requestId: '', message: `${amount} ByteChips were added`, error: null, amount: Number(amount) }
+      return { ...DONE, message: `${amount} ByteChips were added`, amount: Number(amount) }
     }
   )
   server.post(
     '/coupons',
-    {
-      config: admins,
-      schema: {
-        summary: 'Create a coupon. Its code is shown only here',
-        body: NewCoupon,
-        response: Type.Object({ code: Type.String(), coupon: CouponSchema })
-      }
-    },
+    forAdmins('Create a coupon. Its code is shown only here', {
+      body: NewCoupon,
+      response: Type.Object({ code: Type.String(), coupon: CouponSchema })
+    }),
     async ({ body: { amount, expiresIn } }) => {
-      const { code, coupon } = await coupons.create(
-        amount,
-        expiresIn === undefined ? undefined : Date.now() + expiresIn * 1000
-      )
+      const expiresAt = expiresIn === undefined ? undefined : Date.now() + expiresIn * 1000
+      const { code, coupon } = await coupons.create(amount, expiresAt)
       return { code, coupon: publishedCoupon(coupon) }
     }
   )
   server.get(
     '/coupons',
-    {
-      config: admins,
-      schema: { summary: 'All coupons', response: Type.Object({ coupons: Type.Array(CouponSchema) }) }
-    },
+    forAdmins('All coupons', { response: Type.Object({ coupons: Type.Array(CouponSchema) }) }),
     async () => ({ coupons: (await coupons.list()).map(publishedCoupon) })
   )
 }

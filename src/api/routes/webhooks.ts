@@ -1,7 +1,7 @@
 import { type Static, Type } from '@sinclair/typebox'
 import { type Webhook, WEBHOOK_EVENTS, type WebhookEvent } from '../../service/records.ts'
 import type { Service } from '../../service/service.ts'
-import { ById, DONE, GenericResponse, Time, timeOf, type Routes } from './common-schemas.ts'
+import { about, ById, done, GenericResponse, type Routes, Time, timeOf } from './common-schemas.ts'
 
 const Events = Type.Array(Type.Unsafe<WebhookEvent>({ type: 'string', enum: [...WEBHOOK_EVENTS] }), {
   minItems: 1,
@@ -33,22 +33,19 @@ const published = ({ id, url, events, createdAt, lastError = '' }: Webhook): Sta
 export function webhookRoutes(server: Routes, { webhooks, connections }: Service): void {
   server.get(
     '/webhooks',
-    { schema: { summary: 'Your webhooks', response: Type.Object({ webhooks: Type.Array(WebhookSchema) }) } },
+    about('Your webhooks', { response: Type.Object({ webhooks: Type.Array(WebhookSchema) }) }),
     async ({ user }) => ({ webhooks: webhooks.list(user.id).map(published) })
   )
   server.post(
     '/webhooks',
-    {
-      schema: {
-        summary: 'Create a webhook. Its signing secret is shown only here',
-        body: NewWebhook,
-        response: Type.Object({
-          webhook: WebhookSchema,
-          secret: Type.String(),
-          warning: Type.Optional(Type.String({ description: 'why nothing can be delivered there' }))
-        })
-      }
-    },
+    about('Create a webhook. Its signing secret is shown only here', {
+      body: NewWebhook,
+      response: Type.Object({
+        webhook: WebhookSchema,
+        secret: Type.String(),
+        warning: Type.Optional(Type.String({ description: 'why nothing can be delivered there' }))
+      })
+    }),
     async ({ user, body: { url, events = DEFAULT_EVENTS } }) => {
       const { webhook, secret } = await webhooks.add(user.id, url, events)
       const refusal = await connections.refusalOf(new URL(url).hostname)
@@ -58,18 +55,12 @@ export function webhookRoutes(server: Routes, { webhooks, connections }: Service
   )
   server.post(
     '/webhooks/:id/test',
-    { schema: { summary: 'Send a test event', params: ById, response: GenericResponse } },
-    async ({ user, params }) => {
-      await webhooks.test(user.id, params.id)
-      return DONE
-    }
+    about('Send a test event', { params: ById, response: GenericResponse }),
+    async ({ user, params }) => await done(webhooks.test(user.id, params.id))
   )
   server.delete(
     '/webhooks/:id',
-    { schema: { summary: 'Remove a webhook', params: ById, response: GenericResponse } },
-    async ({ user, params }) => {
-      await webhooks.remove(user.id, params.id)
-      return DONE
-    }
+    about('Remove a webhook', { params: ById, response: GenericResponse }),
+    async ({ user, params }) => await done(webhooks.remove(user.id, params.id))
   )
 }
