@@ -1,20 +1,6 @@
 // Patches to protons, applied on import. They sit below the network layer because the cores encode messages too.
 import { type Codec, reader, type Writer, writer } from 'protons-runtime'
-import {
-  Attested,
-  Commit,
-  Draw,
-  Evidence,
-  Incarnation,
-  Lease,
-  Message,
-  Receipt,
-  ReceiptAck,
-  Ref,
-  ResumeReply,
-  Reveal,
-  RevealRequest
-} from './control.ts'
+import * as wire from './control.ts'
 
 // For a bigint in [2^31, 2^32), such as one ByteChip, protons writes one byte and leaves four uninitialized. uint32
 // has the same encoding and works.
@@ -26,18 +12,18 @@ WRITERS.uint64 = function (value) {
 
 /** Submessages whose decoders allocate empty byte arrays, at microseconds each. */
 const WITH_BYTES = [
-  Attested,
-  Commit,
-  Draw,
-  Evidence,
-  Incarnation,
-  Lease,
-  Receipt,
-  ReceiptAck,
-  Ref,
-  ResumeReply,
-  Reveal,
-  RevealRequest
+  wire.Attested,
+  wire.Commit,
+  wire.Draw,
+  wire.Evidence,
+  wire.Incarnation,
+  wire.Lease,
+  wire.Receipt,
+  wire.ReceiptAck,
+  wire.Ref,
+  wire.ResumeReply,
+  wire.Reveal,
+  wire.RevealRequest
 ]
 /** A valid submessage contains at least a hash or signature. */
 const PART_BYTES = 32
@@ -57,7 +43,7 @@ for (const part of WITH_BYTES) {
  * Creates the decoder for one frame. It throws on more expensive submessages than a valid frame of this size can hold:
  * 100,000 empty ones cost almost a second, on each of a host's connections.
  */
-export function frameDecoder(frameBytes: number): (message: Uint8Array) => Message {
+export function frameDecoder(frameBytes: number): (message: Uint8Array) => wire.Message {
   let left = FREE_PARTS + frameBytes / PART_BYTES
   const countPart = (): void => {
     if (--left < 0) throw new Error('it has more parts than its size explains')
@@ -77,6 +63,6 @@ export function frameDecoder(frameBytes: number): (message: Uint8Array) => Messa
       from.pos++
       return ''
     }
-    return Message.codec().decode(Object.assign(from, { countPart, bytes, string }))
+    return wire.Message.codec().decode(Object.assign(from, { countPart, bytes, string }))
   }
 }

@@ -2,27 +2,7 @@ import { MAX_UNITS } from '../model/bytechip.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { LIMITS } from '../model/limits.ts'
 import { JOB_ID_PATTERN } from '../model/task.ts'
-import type {
-  Announce,
-  Attempt,
-  Attested,
-  Draw,
-  Evidence,
-  Failed,
-  Hello,
-  Incarnation,
-  Lease,
-  Log,
-  Message,
-  Offer,
-  Reason,
-  Receipt,
-  Ref,
-  Reveal,
-  RevealRequest,
-  RoundResult,
-  UsageReport
-} from './control.ts'
+import type * as wire from './control.ts'
 import { MAX_REPORTED_JOBS } from '../model/job-progress.ts'
 import { MAX_RESTRICTIONS } from '../model/restriction.ts'
 import { MAX_DESCRIPTION_CHARS } from '../model/invitation.ts'
@@ -46,7 +26,7 @@ const MAX_DATE_MS = 100_000_000 * DAY_MS
 /** maximum relative margin between bids */
 const PER_MILLE = 1_000_000
 
-type Checks = { readonly [K in keyof Message]-?: (body: NonNullable<Message[K]>) => void }
+type Checks = { readonly [K in keyof wire.Message]-?: (body: NonNullable<wire.Message[K]>) => void }
 
 /** The bounds of each kind of message. */
 const CHECKS: Checks = {
@@ -159,14 +139,14 @@ const CHECKS: Checks = {
  * Checks every bound of a decoded message. Unknown kinds pass, because receivers ignore them.
  * @throws NS_E_PROTOCOL with the field, its value and the limit
  */
-export function validateMessage(message: Message): void {
-  for (const kind of Object.keys(message) as (keyof Message)[]) {
+export function validateMessage(message: wire.Message): void {
+  for (const kind of Object.keys(message) as (keyof wire.Message)[]) {
     const body = message[kind]
     if (body !== undefined) (CHECKS[kind] as (value: typeof body) => void)(body)
   }
 }
 
-function draw(value: Draw): void {
+function draw(value: wire.Draw): void {
   jobId('draw.jobId', value.jobId)
   bytes('draw.merkleRoot', value.merkleRoot, 32)
   count('draw.lots', value.lots, BATCH_ATTEMPTS)
@@ -176,7 +156,7 @@ function draw(value: Draw): void {
 }
 
 /** Checks structure only, not signatures. */
-function evidence(field: string, value: Evidence): void {
+function evidence(field: string, value: wire.Evidence): void {
   jobId(`${field}.jobId`, value.jobId)
   integer(`${field}.chunk`, value.chunk, LIMITS.chunksPerOpenJob - 1)
   text(`${field}.coordinator`, value.coordinator, NAME_CHARS)
@@ -187,7 +167,7 @@ function evidence(field: string, value: Evidence): void {
   attested(`${field}.witness`, value.witness)
 }
 
-function attested(field: string, value: Attested | undefined): void {
+function attested(field: string, value: wire.Attested | undefined): void {
   const { worker, epoch, resultHash, exitCode, signature } = required(field, value)
   text(`${field}.worker`, worker, NAME_CHARS)
   integer(`${field}.epoch`, epoch)
@@ -197,7 +177,7 @@ function attested(field: string, value: Attested | undefined): void {
 }
 
 /** Checks structure only, not signatures. */
-function receipt(field: string, value: Receipt | undefined): void {
+function receipt(field: string, value: wire.Receipt | undefined): void {
   const { body, signature, countersignature } = required(field, value)
   if (body.length === 0 || body.length > RECEIPT_BYTES)
     refuse(`${field}.body`, `has ${body.length} bytes, 1 to ${RECEIPT_BYTES} are allowed`)
@@ -205,14 +185,14 @@ function receipt(field: string, value: Receipt | undefined): void {
   if (countersignature.length !== 0) bytes(`${field}.countersignature`, countersignature, 64)
 }
 
-function incarnation(field: string, value: Incarnation | undefined): void {
+function incarnation(field: string, value: wire.Incarnation | undefined): void {
   const { incarnation: count, bootId, signature } = required(field, value)
   integer(`${field}.incarnation`, count)
   bytes(`${field}.bootId`, bootId, 16)
   bytes(`${field}.signature`, signature, 64)
 }
 
-function hello(value: Hello): void {
+function hello(value: wire.Hello): void {
   if (value.version < 1) refuse('hello.version', 'is missing')
   text('hello.role', value.role, STATE_CHARS)
   text('hello.agent', value.agent, NAME_CHARS)
@@ -220,7 +200,7 @@ function hello(value: Hello): void {
   if (value.name !== undefined) text('hello.name', value.name, NAME_CHARS)
 }
 
-function offer(value: Offer): void {
+function offer(value: wire.Offer): void {
   integer('offer.offerSeq', value.offerSeq)
   integer('offer.slotsTotal', value.slotsTotal, SLOTS)
   fraction('offer.cores', value.cores, CORES)
@@ -239,7 +219,7 @@ function offer(value: Offer): void {
   for (const name of ['bandwidth', 'freeFor', 'speed'] as const) integer(`offer.${name}`, value[name])
 }
 
-function roundResult(value: RoundResult): void {
+function roundResult(value: wire.RoundResult): void {
   jobId('roundResult.jobId', value.jobId)
   text('roundResult.outcome', value.outcome, STATE_CHARS)
   text('roundResult.term', value.term, STATE_CHARS)
@@ -248,7 +228,7 @@ function roundResult(value: RoundResult): void {
   reason('roundResult.reason', value.reason)
 }
 
-function announce(value: Announce): void {
+function announce(value: wire.Announce): void {
   jobId('announce.jobId', value.jobId)
   const needs = required('announce.requirements', value.requirements)
   for (const name of ['platform', 'isolation', 'network', 'arch', 'runtime'] as const)
@@ -270,7 +250,7 @@ function announce(value: Announce): void {
   text('announce.member', value.member ?? '', STATE_CHARS)
 }
 
-function lease(value: Lease): void {
+function lease(value: wire.Lease): void {
   attempt('lease.attempt', value.attempt)
   integer('lease.incarnation', value.incarnation)
   ref('lease.spec', value.spec)
@@ -285,13 +265,13 @@ function lease(value: Lease): void {
   if (value.checkpoints.earlier !== undefined) ref('lease.checkpoints.earlier', value.checkpoints.earlier)
 }
 
-function revealRequest(value: RevealRequest): void {
+function revealRequest(value: wire.RevealRequest): void {
   bytes('revealRequest.merkleRoot', value.merkleRoot, 32)
   if (value.attempts.length === 0) refuse('revealRequest.attempts', 'is empty')
   attempts('revealRequest.attempts', value.attempts, BATCH_ATTEMPTS)
 }
 
-function reveal(value: Reveal): void {
+function reveal(value: wire.Reveal): void {
   attempt('reveal.attempt', value.attempt)
   bytes('reveal.resultHash', value.resultHash, 32)
   bytes('reveal.nonce', value.nonce, 32)
@@ -312,7 +292,7 @@ function reveal(value: Reveal): void {
   if (value.usage !== undefined) usage('reveal.usage', value.usage)
 }
 
-function failed(value: Failed): void {
+function failed(value: wire.Failed): void {
   attempt('failed.attempt', value.attempt)
   text('failed.failureClass', value.failureClass, STATE_CHARS)
   reason('failed.reason', required('failed.reason', value.reason))
@@ -320,12 +300,12 @@ function failed(value: Failed): void {
   if (value.usage !== undefined) usage('failed.usage', value.usage)
 }
 
-function usage(field: string, value: UsageReport): void {
+function usage(field: string, value: wire.UsageReport): void {
   for (const name of ['wallMs', 'cpuMs', 'peakMemoryBytes', 'outputBytes'] as const)
     integer(`${field}.${name}`, value[name])
 }
 
-function log(value: Log): void {
+function log(value: wire.Log): void {
   attempt('log.attempt', value.attempt)
   text('log.stream', value.stream, STATE_CHARS)
   text('log.text', value.text, LIMITS.attemptLogBytes)
@@ -379,25 +359,25 @@ function jobId(field: string, value: string): void {
   if (!JOB_ID_PATTERN.test(value)) refuse(field, `is ${JSON.stringify(value.slice(0, 40))}, which is not a job id`)
 }
 
-function attempt(field: string, value: Attempt | undefined): void {
+function attempt(field: string, value: wire.Attempt | undefined): void {
   const { jobId: job, chunk, epoch } = required(field, value)
   jobId(field, job)
   integer(field, chunk, LIMITS.chunksPerOpenJob - 1)
   integer(field, epoch, EPOCHS)
 }
 
-function attempts(field: string, values: readonly Attempt[], max: number): void {
+function attempts(field: string, values: readonly wire.Attempt[], max: number): void {
   count(field, values, max)
   for (const value of values) attempt(field, value)
 }
 
-function reason(field: string, value: Reason | undefined): void {
+function reason(field: string, value: wire.Reason | undefined): void {
   if (value === undefined) return
   text(field, value.code, CODE_CHARS)
   text(field, value.text, LIMITS.reasonChars)
 }
 
-function ref(field: string, value: Ref | undefined): void {
+function ref(field: string, value: wire.Ref | undefined): void {
   const { sha256, size, inline } = required(field, value)
   bytes(field, sha256, 32)
   integer(field, size)
