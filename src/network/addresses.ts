@@ -5,6 +5,7 @@ import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { SHARED_ADDRESS } from '../protocol/transport.ts'
 import { tcpSocketOf } from './libp2p/socket.ts'
+import { orUndefined } from '../util/fallible.ts'
 
 /** An IP address and TCP port that a node can be dialled at. */
 export interface DialAddress {
@@ -154,7 +155,6 @@ export function peerOf(address: Multiaddr): string | undefined {
   return address.getComponents().findLast(component => component.name === 'p2p')?.value
 }
 
-/** The id of the relay in a circuit address. */
 export function relayOf(address: Multiaddr): string | undefined {
   return /\/p2p\/([^/]+)\/p2p-circuit/.exec(address.toString())?.[1]
 }
@@ -179,12 +179,7 @@ export const MAX_ADDRESS_CHARS = 300
 
 /** Parses an untrusted address; undefined if invalid or too long. */
 export function parsedAddress(text: string): Multiaddr | undefined {
-  if (text.length > MAX_ADDRESS_CHARS) return undefined
-  try {
-    return multiaddr(text)
-  } catch {
-    return undefined
-  }
+  return text.length > MAX_ADDRESS_CHARS ? undefined : orUndefined(() => multiaddr(text))
 }
 
 /** The addresses of configured peers. Throws NS_E_CONFIG naming the one that is not a multiaddr. */

@@ -8,10 +8,8 @@ import { deadline } from '../util/deadline.ts'
 import { MAX_API_STREAMS, openApiSocket } from './api-stream.ts'
 import { dialRoutes } from './dial-routes.ts'
 import { keyFromSeed } from './identity.ts'
-import { createNode, type NetworkNode } from './libp2p/node.ts'
+import { createClientNode, type NetworkNode } from './libp2p/node.ts'
 import { protectorOf } from './libp2p/protector.ts'
-import { Traffic } from './libp2p/traffic.ts'
-import { Bans } from './peer-faults.ts'
 import { toError } from './stream-io.ts'
 
 const DIAL_TIMEOUT_MS = 20_000
@@ -87,16 +85,9 @@ export class ApiDialer {
 
   async #dial(): Promise<Link> {
     const { networkKey } = this.#contact
-    const node = await createNode({
-      privateKey: keyFromSeed(randomBytes(32)),
-      listen: [],
-      announce: [],
-      profile: 'open',
-      bans: new Bans({ now: Date.now }),
-      traffic: new Traffic(),
-      isAllowlisted: () => true,
-      ...(networkKey === undefined ? {} : { protector: protectorOf(Buffer.from(networkKey, 'hex')) })
-    })
+    const protector = networkKey === undefined ? undefined : protectorOf(Buffer.from(networkKey, 'hex'))
+    const privateKey = keyFromSeed(randomBytes(32))
+    const node = await createClientNode({ privateKey, protector, isAllowlisted: () => true })
     try {
       await node.start()
       const addresses = dialAddresses(this.#contact).map(address => multiaddr(address))

@@ -217,10 +217,9 @@ function corrupt(message: string): NightshiftError {
 
 /** Maps any error to one that `fetch` documents. */
 function fetchError(peer: string, error: Error): Error {
-  if (error instanceof PeerFault)
-    return error.offence
-      ? corrupt(`the peer ${peer} broke the protocol: ${error.message}`)
-      : unreachable(peer, error.message, error)
+  if (error instanceof PeerFault && error.offence)
+    return corrupt(`the peer ${peer} broke the protocol: ${error.message}`)
+  if (error instanceof PeerFault) return unreachable(peer, error.message, error)
   return error instanceof NightshiftError ? error : unreachable(peer, error.message, error)
 }
 

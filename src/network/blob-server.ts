@@ -1,4 +1,4 @@
-import type { Connection, Libp2p, Stream } from '@libp2p/interface'
+import type { Connection, Stream } from '@libp2p/interface'
 import { Buffer } from '#buffer'
 import { readFileAt } from '#system'
 import { Limiter, type ReleaseReservation } from '../util/limits/limiter.ts'
@@ -8,16 +8,15 @@ import type { BlobStore } from '../model/services.ts'
 import { BlobReply, BlobRequest, BlobStatus } from '../protocol/blob.ts'
 import { TimeSlicer } from '../util/time-slicing.ts'
 import { deadline, Watchdog } from '../util/deadline.ts'
-import type { Logger } from '../util/logger.ts'
 import { HostRates, type Share, Throttle } from './limits/host-rates.ts'
 import { PeerFault } from './peer-faults.ts'
 import { finish, framed, StreamReader, toError, untilClosed, write } from './stream-io.ts'
 import { UPLOAD_CAP } from '../util/limits/bandwidth.ts'
+import type { NetworkContext } from './context.ts'
 
 export const BLOB_PROTOCOL = '/nightshift/blob/1.0.0'
 /** Maximum size of a request or reply header. */
 export const BLOB_MESSAGE_BYTES = 256
-/** Maximum blob streams per connection. */
 export const BLOB_STREAMS_PER_PEER = 8
 /** A transfer times out after this long without data. */
 export const BLOB_STALL_TIMEOUT_MS = 30_000
@@ -41,17 +40,11 @@ interface Piece {
   readonly length: number
 }
 
-interface BlobServerInit {
-  readonly node: Libp2p
+interface BlobServerInit extends NetworkContext<'node' | 'log' | 'local' | 'isAllowlisted'> {
   readonly blobs: BlobStore
   readonly authorize: Authorize
   readonly granted?: FindGranted | undefined
-  /** see `HostRates` */
-  readonly local: boolean
-  /** whether a peer is allowlisted */
-  readonly isAllowlisted: (peer: string) => boolean
   readonly onFault: (peer: string, fault: PeerFault) => void
-  readonly log: Logger
 }
 
 /** Serves blobs by hash, one piece per request. */
@@ -125,12 +118,8 @@ export class BlobServer {
       () => new PeerFault('DEADLINE_PASSED', 'timed out waiting for a request'),
       this.#stop.signal
     )
-    try {
-      const bytes = await reader.readMessage(BLOB_MESSAGE_BYTES, idle.signal)
-      return bytes === undefined ? undefined : parseRequest(bytes)
-    } finally {
-      idle.close()
-    }
+    const bytes = await reader.readMessage(BLOB_MESSAGE_BYTES, idle.signal).finally(idle.close)
+    return bytes === undefined ? undefined : parseRequest(bytes)
   }
 
   async #respond(stream: Stream, peer: string, { sha256, offset, length }: Piece, cursor: BlobCursor): Promise<void> {

@@ -1,18 +1,17 @@
-import type { Connection, Libp2p, PeerId, PeerInfo } from '@libp2p/interface'
+import type { Connection, PeerId, PeerInfo } from '@libp2p/interface'
 import type { OpenConnectionOptions } from '@libp2p/interface-internal'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import { errorMessage } from '../model/errors.ts'
-import type { Clock, Random } from '../model/services.ts'
 import type { UnreachedPeer } from '../protocol/transport.ts'
 import { type Backoff, backoff } from '../util/backoff.ts'
 import { BoundedMap } from '../util/bounded-map.ts'
 import { countsOf } from '../util/counts.ts'
 import { deadline } from '../util/deadline.ts'
-import type { Logger } from '../util/logger.ts'
 import { endpointOf, hostNetwork, dialTargetOf, isRelayed, peerOf, memoizeByAddress, withPeer } from './addresses.ts'
 import { dialRoutes } from './dial-routes.ts'
 import { type DialFailure, explainDialError } from './dial-errors.ts'
 import { toError } from './stream-io.ts'
+import type { NetworkContext } from './context.ts'
 
 /**
  * A connection that lasts this long resets the backoff. With a higher threshold, each drop of a flaky link would cost
@@ -40,7 +39,7 @@ interface Target {
   failures: number
   /** consecutive short-lived connections */
   brief: number
-  connectedAt: number | undefined
+  connectedAt?: number
   /** has ever been connected */
   seen: boolean
   /** has connected by another route since the configured addresses were last tried */
@@ -48,20 +47,16 @@ interface Target {
   /** the last dial to the configured addresses failed */
   isAway?: boolean
   /** address of the last successful dial */
-  reachedAt: Multiaddr | undefined
+  reachedAt?: Multiaddr
   dialing: boolean
-  timer: NodeJS.Timeout | undefined
+  timer?: NodeJS.Timeout
   /** why the last dial failed, and when the failures began */
-  lastFailure: (DialFailure & { readonly since: number }) | undefined
+  lastFailure?: DialFailure & { readonly since: number }
   /** why this node is closing the connection */
-  closing: DialFailure | undefined
+  closing?: DialFailure
 }
 
-interface DialerInit {
-  readonly node: Libp2p
-  readonly clock: Clock
-  readonly random: Pick<Random, 'fraction'>
-  readonly log: Logger
+interface DialerInit extends NetworkContext<'node' | 'clock' | 'random' | 'log'> {
   /** this node is part of a private network; default false */
   readonly inPrivate?: boolean
   /** whether our outbound connection replaces the peer's inbound one; default never */
@@ -77,7 +72,6 @@ export class Dialer {
   readonly #targets = new Set<Target>()
   /** discovered peers not worth redialling */
   readonly #ignored = new BoundedMap<string, true>(MAX_DISCOVERED)
-  /** connections opened to configured addresses */
   readonly #configuredConnections = new WeakSet<Connection>()
   readonly #stop = new AbortController()
   #timer: NodeJS.Timeout | undefined
@@ -122,7 +116,6 @@ export class Dialer {
     return [...this.#targets].some(target => target.peer === peer)
   }
 
-  /** Whether the peer has a configured address. */
   isConfigured(peer: string): boolean {
     return [...this.#targets].some(target => target.peer === peer && !isDiscovered(target))
   }
@@ -134,13 +127,8 @@ export class Dialer {
   /** Dials a discovered peer unless it is ignored. For a known, disconnected peer, adds the addresses. */
   addDiscovered({ id, multiaddrs }: PeerInfo): void {
     const peer = id.toString()
-    if (
-      this.#stop.signal.aborted ||
-      this.#ignored.has(peer) ||
-      multiaddrs.length === 0 ||
-      peer === this.#init.node.peerId.toString()
-    )
-      return
+    const isSelf = peer === this.#init.node.peerId.toString()
+    if (this.#stop.signal.aborted || this.#ignored.has(peer) || multiaddrs.length === 0 || isSelf) return
     // Drop addresses with another peer id: that peer would take over the target, and this one would not be redialled.
     const own = multiaddrs.map(address => withPeer(address, peer)).filter(address => peerOf(address) === peer)
     const found = new Map(own.map(address => [dialTargetOf(address), address] as const))
@@ -191,12 +179,8 @@ export class Dialer {
   unreached(): readonly UnreachedPeer[] {
     const found: UnreachedPeer[] = []
     for (const { configured, peer, lastFailure, connectedAt } of this.#targets) {
-      if (
-        configured.length === 0 ||
-        lastFailure === undefined ||
-        (connectedAt !== undefined && this.#init.clock.now() - connectedAt >= STABLE_MS)
-      )
-        continue
+      const isStable = connectedAt !== undefined && this.#init.clock.now() - connectedAt >= STABLE_MS
+      if (configured.length === 0 || lastFailure === undefined || isStable) continue
       found.push({ addresses: configured.map(String), ...(peer === undefined ? {} : { peer }), ...lastFailure })
     }
     return found
@@ -231,9 +215,7 @@ export class Dialer {
 
   #schedule(target: Target, ms: number): void {
     clearTimeout(target.timer)
-    target.timer = setTimeout(() => {
-      void this.#dial(target)
-    }, ms)
+    target.timer = setTimeout(() => void this.#dial(target), ms)
   }
 
   async #dial(target: Target): Promise<void> {
@@ -303,11 +285,8 @@ export class Dialer {
       c.direction === 'outbound' && direct.some(a => a.equals(c.remoteAddr))
     if (open().length > 0 && open().every(isConfiguredRoute)) return void (target.isAway = false)
     // Also try between short-lived connections, since each one postpones the regular dial.
-    if (
-      (open().length === 0 && !usedOtherRoute) ||
-      open().some(connection => this.#configuredConnections.has(connection))
-    )
-      return
+    if (open().length === 0 && !usedOtherRoute) return
+    if (open().some(connection => this.#configuredConnections.has(connection))) return
     // Two nodes configured with each other would otherwise replace each other's connection forever.
     const isDialled = open().some(({ direction, remoteAddr }) => direction === 'inbound' && !isRelayed(remoteAddr))
     if (isDialled && outranks?.(peer) !== true) return
@@ -390,21 +369,7 @@ function targetsOf(addresses: readonly Multiaddr[]): Target[] {
 }
 
 function newTarget(configured: readonly Multiaddr[], found: readonly Multiaddr[], peer: string | undefined): Target {
-  return {
-    configured,
-    found,
-    peer,
-    failures: 0,
-    brief: 0,
-    connectedAt: undefined,
-    seen: false,
-    usedOtherRoute: false,
-    reachedAt: undefined,
-    dialing: false,
-    timer: undefined,
-    lastFailure: undefined,
-    closing: undefined
-  }
+  return { configured, found, peer, failures: 0, brief: 0, seen: false, usedOtherRoute: false, dialing: false }
 }
 
 function rotated(addresses: readonly Multiaddr[]): readonly Multiaddr[] {

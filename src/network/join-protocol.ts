@@ -11,11 +11,9 @@ import { dialRoutes } from './dial-routes.ts'
 import type { Identity } from './identity.ts'
 import type { JoinCode } from './join-code.ts'
 import { protectorOf } from './libp2p/protector.ts'
-import { createNode } from './libp2p/node.ts'
-import { Bans } from './peer-faults.ts'
+import { createClientNode } from './libp2p/node.ts'
 import { serveJsonRequests, sendJsonRequest } from './json-request.ts'
 import { toError } from './stream-io.ts'
-import { Traffic } from './libp2p/traffic.ts'
 
 const DIAL_MS = 10_000
 const RETRY_MS = 500
@@ -137,15 +135,7 @@ async function withConnection<T>(
   signal: AbortSignal,
   use: (connection: Connection) => Promise<T>
 ): Promise<T> {
-  const node = await createNode({
-    privateKey,
-    listen: [],
-    announce: [],
-    profile: 'open',
-    bans: new Bans({ now: Date.now }),
-    traffic: new Traffic(),
-    ...(code.networkKey === undefined ? {} : { protector: protectorOf(code.networkKey) })
-  })
+  const node = await createClientNode({ privateKey, protector: code.networkKey && protectorOf(code.networkKey) })
   try {
     await node.start()
     return await use(await dialWithRetry(node, code, signal))

@@ -14,7 +14,6 @@ export function isJoinToken(text: string): boolean {
   return text.trimStart().startsWith(PREFIX)
 }
 
-/** The public id of the token with this secret. */
 export function joinTokenId(secret: Uint8Array): string {
   return createHash('sha256').update(secret).digest('hex').slice(0, 16)
 }
@@ -46,7 +45,6 @@ export function readJoinToken(text: string): JoinCode {
   }
 }
 
-/** Parses a join token or a join code. */
 export function readJoinCredential(text: string): JoinCode {
   return isJoinToken(text) ? readJoinToken(text) : readJoinCode(text)
 }

@@ -31,7 +31,6 @@ export function applyFlowControl(
 
 const READERS = new WeakMap<Stream, StreamReader>()
 
-/** Unread bytes in a stream and its reader. */
 export function unreadBytes(stream: Stream): number {
   return stream.readBufferLength + (READERS.get(stream)?.buffered ?? 0)
 }

@@ -205,9 +205,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
       ratesOf: peer => limitsOf(peer).rates,
       decodePermitsOf: peer => limitsOf(peer).turns,
       backlogs: new Backlogs(),
-      countFrame: () => {
-        frames++
-      }
+      countFrame: () => void frames++
     },
     bans,
     random,
@@ -243,9 +241,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
   const connected = new ConnectedPeers({
     node,
     clock,
-    onDead: ({ peer }, quietMs) => {
-      control.close(peer, `no sign of life for ${Math.round(quietMs / 1000)} s`)
-    }
+    onDead: ({ peer }, quietMs) => control.close(peer, `no sign of life for ${Math.round(quietMs / 1000)} s`)
   })
   const reach = new Reach({
     node,

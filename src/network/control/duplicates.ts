@@ -1,14 +1,13 @@
-import type { Connection, Libp2p } from '@libp2p/interface'
+import type { Connection } from '@libp2p/interface'
 import { Type } from '@sinclair/typebox'
 import { shortPeer } from '../../model/labels.ts'
 import type { DuplicateIdentity } from '../../model/machine.ts'
-import type { Clock } from '../../model/services.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
 import { deadline } from '../../util/deadline.ts'
-import type { Logger } from '../../util/logger.ts'
 import { endpointOf, isRelayed } from '../addresses.ts'
 import { sendJsonRequest, serveJsonRequests } from '../json-request.ts'
 import type { ControlSession } from './session.ts'
+import type { NetworkContext } from '../context.ts'
 
 const NOTICE = {
   name: '/nightshift/duplicate-identity/1.0.0',
@@ -30,11 +29,8 @@ const NOTICE = {
 const REPORTED_MS = 2 * 60_000
 const MAX_REPORTS = 16
 
-interface DuplicatesInit {
-  readonly node: Libp2p
+interface DuplicatesInit extends NetworkContext<'node' | 'clock' | 'log'> {
   readonly dataDir: string
-  readonly clock: Clock
-  readonly log: Logger
 }
 
 /**

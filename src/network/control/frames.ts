@@ -7,7 +7,6 @@ import type { ReceivedFrame } from '../../protocol/transport.ts'
 import { validateMessage } from '../../protocol/validate.ts'
 import { PeerFault } from '../peer-faults.ts'
 
-/** Maximum size of one message in a frame. */
 const MAX_MESSAGE_BYTES = LIMITS.frameBytes - 128
 
 /**

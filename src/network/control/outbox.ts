@@ -76,9 +76,7 @@ export class Outbox {
 
   #schedule(): void {
     this.#flushing = true
-    this.#cancelFlush = soon(() => {
-      void this.#flush()
-    })
+    this.#cancelFlush = soon(() => void this.#flush())
   }
 
   async #flush(): Promise<void> {
@@ -113,11 +111,7 @@ async function drainWithTimeout(stream: Stream, signal: AbortSignal): Promise<vo
     () => new PeerFault('DEADLINE_PASSED', `the peer has read nothing for ${STALL_MS / 1000} s`),
     signal
   )
-  try {
-    await drained(stream, stall.signal)
-  } finally {
-    stall.close()
-  }
+  await drained(stream, stall.signal).finally(stall.close)
 }
 
 function frameEnd(batch: readonly Uint8Array[], from: number): number {

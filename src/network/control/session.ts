@@ -291,11 +291,7 @@ export class ControlSession {
       () => new PeerFault('DEADLINE_PASSED', `the peer sent no Hello within ${HELLO_TIMEOUT_MS / 1000} s`),
       this.#stop.signal
     )
-    try {
-      return await this.#reader.readMessage(HELLO_BYTES, timeout.signal)
-    } finally {
-      timeout.close()
-    }
+    return await this.#reader.readMessage(HELLO_BYTES, timeout.signal).finally(timeout.close)
   }
 }
 

@@ -1,17 +1,16 @@
-import type { Connection, Libp2p, Stream } from '@libp2p/interface'
+import type { Connection, Stream } from '@libp2p/interface'
 import { delay, unref } from '#timers'
 import { asNightshiftError, errorMessage } from '../../model/errors.ts'
-import type { Random } from '../../model/services.ts'
 import type { Hello, Message } from '../../protocol/control.ts'
 import type { ReceivedFrame } from '../../protocol/transport.ts'
 import { type Backoff, backoff } from '../../util/backoff.ts'
 import { deadline } from '../../util/deadline.ts'
-import type { Logger } from '../../util/logger.ts'
 import { isRelayed } from '../addresses.ts'
 import { ControlSession, type SessionContext } from './session.ts'
 import { isToPublicRelay } from '../libp2p/public-relays.ts'
 import { type Bans, PeerFault } from '../peer-faults.ts'
 import { toError } from '../stream-io.ts'
+import type { NetworkContext } from '../context.ts'
 
 export const CONTROL_PROTOCOL = '/nightshift/control/1.0.0'
 const REOPEN: Backoff = { firstMs: 100, maxMs: 5_000 }
@@ -24,11 +23,9 @@ interface ControlEvents {
   readonly onFrame: (frame: ReceivedFrame) => Promise<void>
 }
 
-interface ControlInit {
-  readonly node: Libp2p
+interface ControlInit extends NetworkContext<'node' | 'random' | 'log'> {
   readonly context: SessionContext
   readonly bans: Bans
-  readonly random: Pick<Random, 'fraction'>
   readonly events: ControlEvents
   /** Whether the nodes need a control stream; those connected only for the DHT or relaying do not. */
   readonly isUseful: (peer: string, hello: Hello) => boolean
@@ -40,7 +37,6 @@ interface ControlInit {
   readonly isDuplicate: (current: ControlSession, newer: ControlSession) => Promise<boolean>
   /** called before a peer is disconnected for a fault */
   readonly onFault: (peer: string, fault: PeerFault) => void
-  readonly log: Logger
   /** resolves when peers may be served */
   readonly ready: Promise<void>
 }

@@ -146,7 +146,6 @@ export function boundedMuxer(
   }
 }
 
-/** Buffered bytes of an incomplete frame. */
 export function partialFrameBytes(connection: Connection): number {
   // A libp2p internal missing from its public types.
   return (connection as Connection & { readonly muxer: WithDecoder }).muxer.decoder.buffer.length

@@ -26,7 +26,7 @@ import { boundedMuxer } from './muxer.ts'
 import type { Protector } from './protector.ts'
 import { encryption } from './negotiation-limits.ts'
 import { BoundedDatastore, limitPeerAddresses, throttleProtocolUpdates, renewAddresses } from './peer-records.ts'
-import type { Bans } from '../peer-faults.ts'
+import { Bans } from '../peer-faults.ts'
 import { Pings } from '../pings.ts'
 import { dhtService } from './dht.ts'
 import { localDiscovery } from './local-discovery.ts'
@@ -34,7 +34,7 @@ import { OwnAddresses } from './own-addresses.ts'
 import { confinePublicRelays, PublicRelays } from './public-relays.ts'
 import { RelayTransport } from './relay-transport.ts'
 import { relayServer } from './relay-server.ts'
-import type { Traffic } from './traffic.ts'
+import { Traffic } from './traffic.ts'
 import { fallBackToProxy } from './proxy-fallback.ts'
 import type { WebHandler } from '../web/web-handler.ts'
 
@@ -95,6 +95,14 @@ interface NodeInit {
   readonly onDiscovered?: (peer: PeerInfo) => void
   /** serves browsers on the listening ports; default none */
   readonly web?: WebHandler
+}
+
+/** A node that only dials, for one request or a few. */
+export async function createClientNode(
+  init: Pick<NodeInit, 'privateKey' | 'protector' | 'isAllowlisted'>
+): Promise<NetworkNode> {
+  const bans = new Bans({ now: Date.now })
+  return await createNode({ ...init, listen: [], announce: [], profile: 'open', bans, traffic: new Traffic() })
 }
 
 /** Creates a libp2p node with resource limits, without starting it. */

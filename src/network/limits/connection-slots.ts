@@ -1,11 +1,10 @@
-import type { Connection, Libp2p } from '@libp2p/interface'
+import type { Connection } from '@libp2p/interface'
 import { unref } from '#timers'
 import { Limiter } from '../../util/limits/limiter.ts'
 import { LIMITS } from '../../model/limits.ts'
-import type { Clock } from '../../model/services.ts'
-import type { Logger } from '../../util/logger.ts'
 import { isRelayed, publicNetwork, relayOf, widenIpv6Prefix } from '../addresses.ts'
 import { hostAt, HOSTS_PER_SUBNET, CONNECTIONS_PER_PEER, UNTRUSTED_PER_HOST } from './host-rates.ts'
+import type { NetworkContext } from '../context.ts'
 
 /** Total inbound connections from untrusted peers. */
 const MAX_UNTRUSTED = LIMITS.untrustedConnections
@@ -22,8 +21,7 @@ const MAX_OUTBOUND_UNTRUSTED = LIMITS.discoveryConnections
 const HELLO_MS = LIMITS.helloTimeoutMs
 const WARN_EVERY_MS = 60_000
 
-interface SlotsInit {
-  readonly node: Libp2p
+interface SlotsInit extends NetworkContext<'node' | 'clock' | 'log'> {
   /** whether a peer is allowlisted, and so always gets a slot */
   readonly isAllowlisted: (peer: string) => boolean
   /** whether this node has done work or business with a peer */
@@ -34,8 +32,6 @@ interface SlotsInit {
   readonly isConfigured?: (peer: string) => boolean
   /** the multiple of the per-host limit that a host gets; default 1 */
   readonly allowanceOf?: (host: string) => number
-  readonly clock: Clock
-  readonly log: Logger
 }
 
 /** Allocates connection slots so that no untrusted host can lock others out. */

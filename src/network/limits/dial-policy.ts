@@ -41,7 +41,6 @@ export class DialPolicy {
     this.#interfaces = interfaces
   }
 
-  /** Allows a configured address. */
   allow(address: Multiaddr): void {
     const [first] = address.getComponents()
     if (first?.name === 'dnsaddr') this.#domains.push((first.value ?? '').toLowerCase())
@@ -119,11 +118,7 @@ function isPlain(address: Multiaddr): boolean {
     .slice(2)
     .map(({ name }) => name)
     .join('/')
-  return (
-    names === '' ||
-    names === 'p2p' ||
-    (isRelayed(address) && (names === 'p2p/p2p-circuit' || names === 'p2p/p2p-circuit/p2p'))
-  )
+  return ['', 'p2p', 'p2p/p2p-circuit', 'p2p/p2p-circuit/p2p'].includes(names)
 }
 
 /** The host, by address or name, and the TCP port; undefined without them, as for a Unix socket. */

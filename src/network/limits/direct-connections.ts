@@ -1,15 +1,11 @@
 import type { Connection } from '@libp2p/interface'
 import type { Multiaddr } from '@multiformats/multiaddr'
-import type { Logger } from '../../util/logger.ts'
 import { isRelayed, publicNetwork, resolvedRemoteAddress, RELAYED_HOST, workerHost } from '../addresses.ts'
-import type { DialPolicy } from './dial-policy.ts'
 import type { NetworkNode } from '../libp2p/node.ts'
+import type { NetworkContext } from '../context.ts'
 
-interface OpenPortInit {
+interface OpenPortInit extends NetworkContext<'log' | 'policy' | 'isAllowlisted'> {
   readonly node: NetworkNode
-  readonly policy: DialPolicy
-  readonly isAllowlisted: (peer: string) => boolean
-  readonly log: Logger
 }
 
 interface DirectConnectionGuard {

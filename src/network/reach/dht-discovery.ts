@@ -1,13 +1,12 @@
-import type { Libp2p, PeerInfo } from '@libp2p/interface'
+import type { PeerInfo } from '@libp2p/interface'
 import type { KadDHT } from '@libp2p/kad-dht'
 import { CID } from 'multiformats/cid'
 import * as raw from 'multiformats/codecs/raw'
 import { sha256 } from 'multiformats/hashes/sha2'
 import { errorMessage } from '../../model/errors.ts'
-import type { Random } from '../../model/services.ts'
 import { deadline } from '../../util/deadline.ts'
-import type { Logger } from '../../util/logger.ts'
 import { toError } from '../stream-io.ts'
+import type { NetworkContext } from '../context.ts'
 
 const QUERY_DEADLINE_MS = 30_000
 /** peers taken from one query */
@@ -17,11 +16,8 @@ const SEEK_MS = { first: 2_000, max: 5 * 60_000, satisfied: 10 * 60_000 } as con
 /** Republish interval; DHT records expire after two days. */
 const PROVIDE_MS = { alone: 10_000, known: 10 * 60_000 } as const
 
-interface DhtDiscoveryInit {
-  readonly node: Libp2p
+interface DhtDiscoveryInit extends NetworkContext<'node' | 'random' | 'log'> {
   readonly dht: KadDHT
-  readonly random: Pick<Random, 'fraction'>
-  readonly log: Logger
   /** workers only: whether there are enough coordinators, and how to ask peers for more */
   readonly seeks?: { readonly satisfied: () => boolean; readonly ask: () => void }
   readonly onFound: (peer: PeerInfo) => void

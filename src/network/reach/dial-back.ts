@@ -1,12 +1,10 @@
-import type { Connection, Libp2p } from '@libp2p/interface'
+import type { Connection } from '@libp2p/interface'
 import { tcp } from '@libp2p/tcp'
 import { multiaddr } from '@multiformats/multiaddr'
 import { type Static, Type } from '@sinclair/typebox'
 import { createLibp2p } from 'libp2p'
 import { TokenBucket } from '../../util/limits/rate.ts'
-import type { Clock } from '../../model/services.ts'
 import { deadline } from '../../util/deadline.ts'
-import type { Logger } from '../../util/logger.ts'
 import {
   multiaddrText,
   type DialAddress,
@@ -22,6 +20,7 @@ import { boundedMuxer } from '../libp2p/muxer.ts'
 import type { Protector } from '../libp2p/protector.ts'
 import { encryption } from '../libp2p/negotiation-limits.ts'
 import { serveJsonRequests } from '../json-request.ts'
+import type { NetworkContext } from '../context.ts'
 
 /** addresses in one request */
 export const MAX_CLAIMS = 16
@@ -66,14 +65,7 @@ export const DIAL_BACK = {
 
 export type DialBackResult = Static<typeof DIAL_BACK.response>['results'][number]
 
-interface DialBackServerInit {
-  readonly node: Libp2p
-  readonly clock: Clock
-  readonly log: Logger
-  /** many nodes share one address: no limit per address */
-  readonly local: boolean
-  readonly protector: Protector | undefined
-}
+type DialBackServerInit = NetworkContext<'node' | 'clock' | 'log' | 'local' | 'protector'>
 
 /**
  * Dials peers back so that they can test their reachability. To prevent reflection attacks it is rate-limited and
@@ -133,9 +125,7 @@ export function planDials(
   maxPorts: number = MAX_PORTS
 ): { readonly dials: readonly string[]; readonly refused: readonly DialBackResult[] } {
   const endpoints = claims.map(claim => ({ claim, endpoint: claimedEndpoint(claim) }))
-  const ports = [
-    ...new Set(endpoints.flatMap(({ endpoint }) => (endpoint === undefined ? [] : [endpoint.port])))
-  ].slice(0, maxPorts)
+  const ports = [...new Set(endpoints.flatMap(({ endpoint }) => endpoint?.port ?? []))].slice(0, maxPorts)
   const dials = ports.map(port => multiaddrText({ ip, port }))
   return {
     dials,

@@ -1,6 +1,7 @@
 import { isIPv4 } from 'node:net'
 import type { Connection, Libp2p } from '@libp2p/interface'
 import { endpointOf, isRelayed, publicNetwork, scopeOf, sharedAddress } from '../addresses.ts'
+import { countsOf } from '../../util/counts.ts'
 
 /**
  * Tracks this node's public IPv4 addresses as observed by peers. The returned function ranks them with one vote per
@@ -20,8 +21,7 @@ export function trackObservedIps(node: Pick<Libp2p, 'addEventListener' | 'getCon
       const [ip, { remoteAddr }] = [observed.get(connection), connection]
       if (ip !== undefined) bySubnet.set(publicNetwork(remoteAddr) ?? sharedAddress(remoteAddr), ip)
     }
-    const votes = new Map<string, number>()
-    for (const ip of bySubnet.values()) votes.set(ip, (votes.get(ip) ?? 0) + 1)
+    const votes = countsOf([...bySubnet.values()])
     return [...votes].sort(([, one], [, other]) => other - one).map(([ip]) => ip)
   }
 }

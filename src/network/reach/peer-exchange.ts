@@ -5,14 +5,12 @@ import type { Multiaddr } from '@multiformats/multiaddr'
 import { Type } from '@sinclair/typebox'
 import { errorMessage } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
-import type { Clock } from '../../model/services.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
-import type { Logger } from '../../util/logger.ts'
 import { endpointOf, isRelayed, scopeOf } from '../addresses.ts'
 import { isDhtParticipant } from '../libp2p/identify.ts'
-import type { DialPolicy } from '../limits/dial-policy.ts'
 import { hostAt, HostRates } from '../limits/host-rates.ts'
 import { serveJsonRequests, sendJsonRequest } from '../json-request.ts'
+import type { NetworkContext } from '../context.ts'
 
 /** peers in one list */
 const MAX_PEERS = 16
@@ -39,11 +37,7 @@ const REMEMBERED = 1024
 /** Lists fetched per host. Each can cost 300 ms and point to another of the host's keys. */
 const LIST_RATE = LIMITS.peerListRate
 
-interface PeerExchangeInit {
-  readonly node: Libp2p
-  readonly clock: Clock
-  readonly log: Logger
-  readonly policy: DialPolicy
+interface PeerExchangeInit extends NetworkContext<'node' | 'clock' | 'log' | 'policy'> {
   /** ids of the coordinators this node is connected to */
   readonly coordinators: () => readonly string[]
   readonly onFound: (peer: PeerInfo) => void
@@ -93,11 +87,8 @@ export class PeerExchange {
   async ask(connection: Connection, { missed = false } = {}): Promise<void> {
     const { clock, log, onFound, policy } = this.#init
     const peer = connection.remotePeer.toString()
-    if (
-      this.#stop.signal.aborted ||
-      !tryStartInterval(this.#requestedAt, peer, clock.now(), missed ? ASK_AGAIN_MS : ASK_EVERY_MS)
-    )
-      return
+    if (this.#stop.signal.aborted) return
+    if (!tryStartInterval(this.#requestedAt, peer, clock.now(), missed ? ASK_AGAIN_MS : ASK_EVERY_MS)) return
     const now = performance.now()
     if (!this.#lists.of(hostAt(connection.remoteAddr), now).tryTake(now)) return void this.#requestedAt.delete(peer)
     try {

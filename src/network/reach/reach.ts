@@ -1,11 +1,7 @@
 import type { PeerInfo } from '@libp2p/interface'
 import type { Reachability } from '../../model/machine.ts'
-import type { Clock, Random } from '../../model/services.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
-import type { Logger } from '../../util/logger.ts'
 import type { ControlSession } from '../control/session.ts'
-import type { DialPolicy } from '../limits/dial-policy.ts'
-import type { Protector } from '../libp2p/protector.ts'
 import type { NetworkNode } from '../libp2p/node.ts'
 import { isToPublicRelay } from '../libp2p/public-relays.ts'
 import { DialBackServer } from './dial-back.ts'
@@ -13,28 +9,21 @@ import { DhtDiscovery } from './dht-discovery.ts'
 import { PeerExchange } from './peer-exchange.ts'
 import { ReachabilityCheck } from './reachability.ts'
 import { RelayKeeper } from './relay.ts'
+import type { NetworkContext } from '../context.ts'
 
 /** How long a worker searches for a lost coordinator, which may have moved. */
 const LOST_SEARCH_MS = 10 * 60_000
 const MAX_LOST = 64
 
-interface ReachInit {
+interface ReachInit extends NetworkContext<
+  'clock' | 'random' | 'log' | 'policy' | 'local' | 'protector' | 'isConfigured'
+> {
   readonly node: NetworkNode
   readonly role: 'coordinator' | 'worker'
-  /** many nodes on one machine */
-  readonly local: boolean
-  /** part of a private network when set */
-  readonly protector: Protector | undefined
-  readonly policy: DialPolicy
   /** the user has named a relay, which is then used even if this node can be dialled */
   readonly hasNamedRelay: boolean
-  /** whether a peer has a configured address */
-  readonly isConfigured: (peer: string) => boolean
   readonly sessions: () => readonly ControlSession[]
   readonly onFound: (peer: PeerInfo) => void
-  readonly clock: Clock
-  readonly random: Pick<Random, 'fraction'>
-  readonly log: Logger
 }
 
 /**
@@ -70,14 +59,8 @@ export class Reach {
       onChange: dialable => this.#publish(dialable)
     })
     this.#relay = new RelayKeeper({ node, pings, own, relays, isConfigured: init.isConfigured, clock, log })
-    this.#exchange = new PeerExchange({
-      node,
-      clock,
-      log,
-      policy,
-      coordinators: () => this.#coordinators().map(({ peer }) => peer),
-      onFound
-    })
+    const coordinators = (): string[] => this.#coordinators().map(({ peer }) => peer)
+    this.#exchange = new PeerExchange({ node, clock, log, policy, coordinators, onFound })
     if (dht === undefined) return
     const seeks = {
       satisfied: () => init.sessions().length > 0 && !this.#hasLostCoordinator(),

@@ -2,13 +2,12 @@ import type { Connection } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
 import { errorMessage } from '../../model/errors.ts'
 import type { AddressReach, Reachability } from '../../model/machine.ts'
-import type { Clock, Random } from '../../model/services.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
-import type { Logger } from '../../util/logger.ts'
 import { multiaddrText, endpointOf, hostOrPeer, isRelayed, parsedAddress, scopeOf } from '../addresses.ts'
 import { sendJsonRequest } from '../json-request.ts'
 import { DIAL_BACK, type DialBackResult, MAX_CLAIMS, OUTCOMES } from './dial-back.ts'
 import type { OwnAddresses } from '../libp2p/own-addresses.ts'
+import type { NetworkContext } from '../context.ts'
 
 const POLL_MS = 2_000
 /** How long a report is valid before the peer is asked again. */
@@ -27,15 +26,8 @@ interface DialBackReport {
   readonly results: readonly DialBackResult[]
 }
 
-interface ReachabilityInit {
-  readonly clock: Clock
-  readonly random: Pick<Random, 'fraction'>
-  readonly log: Logger
-  /** loopback counts as reachable */
-  readonly local: boolean
+interface ReachabilityInit extends NetworkContext<'clock' | 'random' | 'log' | 'local' | 'isConfigured'> {
   readonly connections: () => readonly Connection[]
-  /** whether a peer has a configured address */
-  readonly isConfigured: (peer: string) => boolean
   readonly own: OwnAddresses
   /** called when dialability or `hasFailedDial` changes */
   readonly onChange: (dialable: boolean | 'unknown') => void
@@ -218,13 +210,8 @@ export function plausibleResults(
     if (claims.includes(address)) return true
     const parsed = parsedAddress(address)
     const found = parsed === undefined ? undefined : endpointOf(parsed)
-    if (
-      found === undefined ||
-      multiaddrText(found) !== address ||
-      !ports.includes(found.port) ||
-      (!local && scopeOf(found.ip) === 'loopback')
-    )
-      return false
+    if (found === undefined || multiaddrText(found) !== address || !ports.includes(found.port)) return false
+    if (!local && scopeOf(found.ip) === 'loopback') return false
     seenAt ??= found.ip
     return found.ip === seenAt
   })

@@ -2,14 +2,13 @@ import { RELAY_V2_HOP_CODEC } from '@libp2p/circuit-relay-v2'
 import type { Connection, IdentifyResult, Libp2p, PeerId } from '@libp2p/interface'
 import type { Ping } from '@libp2p/ping'
 import { errorMessage } from '../../model/errors.ts'
-import type { Clock } from '../../model/services.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
 import { deadline } from '../../util/deadline.ts'
-import type { Logger } from '../../util/logger.ts'
 import { hostOrPeer, isRelayed } from '../addresses.ts'
 import { toError } from '../stream-io.ts'
 import type { OwnAddresses } from '../libp2p/own-addresses.ts'
 import { withId, RelayTransport } from '../libp2p/relay-transport.ts'
+import type { NetworkContext } from '../context.ts'
 
 const POLL_MS = 10_000
 /** A relay that answers no ping for this long is given up. A busy one can stall for 30 s. */
@@ -21,15 +20,12 @@ const RELAYS = 3
 /** How long a relay that refused is skipped, provided another is in use. */
 const REFUSED_MS = 10 * 60_000
 
-interface RelayKeeperInit {
-  readonly node: Libp2p
+interface RelayKeeperInit extends NetworkContext<'node' | 'clock' | 'log'> {
   readonly pings?: Ping
   readonly own: OwnAddresses
   readonly relays: RelayTransport
   /** whether a peer has a configured address; default never */
   readonly isConfigured?: (peer: string) => boolean
-  readonly clock: Clock
-  readonly log: Logger
 }
 
 /**
