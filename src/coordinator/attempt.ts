@@ -197,7 +197,6 @@ export function revealedAttempts(chunk: Attempted): RevealedAttempt[] {
   return attemptsIn(chunk, 'REVEALED', 'VERIFIED')
 }
 
-/** Revealed attempts with this value. */
 export function holdersOf(chunk: Attempted, value: string): readonly RevealedAttempt[] {
   return revealedAttempts(chunk).filter(({ result }) => result.value === value)
 }
@@ -212,7 +211,6 @@ export function precedes(attempt: Attempt, batched: Attempt): boolean {
   return attempt.ofNewcomer === true && attempt.epoch < batched.epoch && batched.commitment?.batch !== undefined
 }
 
-/** Demotes a chunk's checks to ordinary runs. */
 export function demoteChecks(chunk: Attempted): void {
   for (const attempt of chunk.attempts) if (attemptIsOpen(attempt.state) || 'lapse' in attempt) delete attempt.isCheck
 }

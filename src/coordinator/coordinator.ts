@@ -77,68 +77,56 @@ import { followCorrectedClock } from './verification/restrictions.ts'
  * reject a request (submit, abort, retry…), and then before any change.
  */
 export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): void {
-  const { state } = turn
   if (isOfRemovedJob(turn, event)) return
+  dispatch(turn, event)
+  attachedExtension(turn.state)?.afterEvent(turn, event)
+}
+
+function dispatch(turn: Turn, event: CoordinatorEvent): void {
+  const { state } = turn
   switch (event.kind) {
     case 'start':
       state.responsiveSince = turn.now
       collectGarbageIfDue(turn)
       for (const job of state.jobs.values()) continueJob(turn, job)
-      recallDelistedWorkers(turn)
-      break
+      return recallDelistedWorkers(turn)
     case 'tick':
-      handleTick(turn)
-      break
+      return handleTick(turn)
     case 'peer-up':
       if (event.role === 'worker') onWorkerUp(turn, event.peer, event.network, event.agent)
-      break
+      return
     case 'peer-down':
-      onPeerDisconnected(turn, event.peer)
-      break
+      return onPeerDisconnected(turn, event.peer)
     case 'message':
-      handleWorkerMessage(turn, event.peer, event.message)
-      break
+      return handleWorkerMessage(turn, event.peer, event.message)
 
     // job lifecycle
     case 'submit':
-      submitJob(turn, event.record)
-      break
+      return submitJob(turn, event.record)
     case 'predecessors':
-      onPredecessors(turn, findJob(state, event.jobId), event.readiness)
-      break
+      return onPredecessors(turn, findJob(state, event.jobId), event.readiness)
     case 'input-fetched':
-      onInputFetched(turn, findJob(state, event.jobId), event)
-      break
+      return onInputFetched(turn, findJob(state, event.jobId), event)
     case 'chunks':
-      addChunks(turn, findJob(state, event.jobId), event)
-      break
+      return addChunks(turn, findJob(state, event.jobId), event)
     case 'reused':
-      adoptResults(turn, findJob(state, event.jobId), event)
-      break
+      return adoptResults(turn, findJob(state, event.jobId), event)
     case 'partitioned':
-      startRunning(turn, findJob(state, event.jobId), event)
-      break
+      return startRunning(turn, findJob(state, event.jobId), event)
     case 'chunk-ingested':
-      onChunkIngested(turn, findJob(state, event.jobId), event)
-      break
+      return onChunkIngested(turn, findJob(state, event.jobId), event)
     case 'source-hashed':
-      onSourceHashed(turn, findJob(state, event.jobId), event.files)
-      break
+      return onSourceHashed(turn, findJob(state, event.jobId), event.files)
     case 'step-failed':
-      failJob(turn, findJob(state, event.jobId), event.error)
-      break
+      return failJob(turn, findJob(state, event.jobId), event.error)
     case 'assembled':
-      onAssembled(turn, findJob(state, event.jobId), event)
-      break
+      return onAssembled(turn, findJob(state, event.jobId), event)
     case 'destination-checked':
-      onDestinationChecked(turn, findJob(state, event.jobId), event.warnings)
-      break
+      return onDestinationChecked(turn, findJob(state, event.jobId), event.warnings)
     case 'delivered':
-      completeJob(turn, findJob(state, event.jobId))
-      break
+      return completeJob(turn, findJob(state, event.jobId))
     case 'receipt-made':
-      onReceiptMade(turn, findJob(state, event.jobId), event.endedAt, event.receipt)
-      break
+      return onReceiptMade(turn, findJob(state, event.jobId), event.endedAt, event.receipt)
     case 'abort':
     case 'retry':
     case 'update':
@@ -146,113 +134,86 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
     case 'resume':
     case 'close':
     case 'finish':
-      controlJob(turn, event)
-      break
+      return controlJob(turn, event)
     case 'add':
-      appendChunks(turn, findJob(state, event.jobId), event.inputs)
-      break
+      return appendChunks(turn, findJob(state, event.jobId), event.inputs)
     case 'consume':
-      consumeEvents(turn, findJob(state, event.jobId), event.cursor)
-      break
+      return consumeEvents(turn, findJob(state, event.jobId), event.cursor)
     case 'consumed-read':
-      releaseConsumed(turn, findJob(state, event.jobId), event)
-      break
+      return releaseConsumed(turn, findJob(state, event.jobId), event)
     case 'remove':
-      removeJob(turn, findJob(state, event.jobId))
-      break
+      return removeJob(turn, findJob(state, event.jobId))
     case 'free-space':
       releaseOldestResults(turn, event.bytes)
-      releaseForSpace(turn, event.bytes)
-      break
+      return releaseForSpace(turn, event.bytes)
 
     // results
     case 'reveal-coming':
-      onRevealComing(turn, event.peer, event.attempt)
-      break
+      return onRevealComing(turn, event.peer, event.attempt)
     case 'reveal-lost':
-      onRevealLost(turn, event.peer, event.attempt)
-      break
+      return onRevealLost(turn, event.peer, event.attempt)
     case 'results-checked':
-      onResultsChecked(turn, findJob(state, event.jobId), event)
-      break
+      return onResultsChecked(turn, findJob(state, event.jobId), event)
     case 'reference-done':
-      onReferenceDone(turn, event.attempt, event.outcome)
-      break
+      return onReferenceDone(turn, event.attempt, event.outcome)
     case 'results-stored':
-      onResultsStored(turn, findJob(state, event.jobId), event)
-      break
+      return onResultsStored(turn, findJob(state, event.jobId), event)
     case 'checkpoint-fetched':
-      onCheckpointFetched(turn, findJob(state, event.jobId), event)
-      break
+      return onCheckpointFetched(turn, findJob(state, event.jobId), event)
     case 'results-held':
-      onResultsHeld(state, findJob(state, event.jobId), event)
-      break
+      return onResultsHeld(state, findJob(state, event.jobId), event)
     case 'claim-checked':
-      onClaimChecked(turn, event)
-      break
+      return onClaimChecked(turn, event)
     case 'paid-read':
-      onPaidRead(turn, findJob(state, event.jobId), event.read)
-      break
+      return onPaidRead(turn, findJob(state, event.jobId), event.read)
 
     case 'tools':
       state.tools = event.tools
-      break
+      return
     case 'pool-notices':
       state.poolNotices = event.notices
-      break
+      return
     case 'job-waits':
-      onJobWaits(turn, event.jobId, event.why)
-      break
+      return onJobWaits(turn, event.jobId, event.why)
     case 'disk':
       if (state.isFull === true) state.fullUntil = turn.now
       state.isFull = event.isFull
-      break
+      return
     case 'own-machine':
       if (!event.isOwn && state.ownMachines.has(event.peer)) {
         recallOnTrustLoss(turn, ({ worker }) => worker === event.peer)
         dropCheckpointsOf(turn, [event.peer])
       }
-      setOwnMachine(turn, event.peer, event.isOwn, event.name)
-      break
+      return setOwnMachine(turn, event.peer, event.isOwn, event.name)
     case 'dismiss':
       dismiss(turn, event)
-      tellRestrictions(turn, event.peer)
-      break
+      return tellRestrictions(turn, event.peer)
     case 'bundle':
       state.bundle = event.bundle
       for (const peer of state.workers.keys()) tellRestrictions(turn, peer)
-      break
+      return
     case 'vouch':
-      setVouched(turn, event.peer, event.isVouched)
-      break
+      return setVouched(turn, event.peer, event.isVouched)
     case 'pardon':
-      pardon(turn, event.peer)
-      break
+      return pardon(turn, event.peer)
 
     // the ledger
     case 'top-up':
-      topUp(turn, event)
-      break
+      return topUp(turn, event)
     case 'link-worker':
-      linkWorker(turn, event.worker, event.user)
-      break
+      return linkWorker(turn, event.worker, event.user)
     case 'limit-user':
-      limitUser(turn, event.user, event.limit)
-      break
+      return limitUser(turn, event.user, event.limit)
     case 'transaction':
-      event.apply(turn)
-      break
+      return event.apply(turn)
     case 'adopt-receipts':
-      adoptReceipts(turn)
-      break
+      return adoptReceipts(turn)
     case 'checkpoint':
-      requestCheckpoint(turn)
-      break
+      return requestCheckpoint(turn)
     case 'archived':
       for (const write of state.ledger.prune(event.upTo)) turn.write(write)
-      break
+      return
   }
-  attachedExtension(state)?.afterEvent(turn, event)
 }
 
 const JOB_REQUESTS = ['abort', 'retry', 'update', 'pause', 'resume', 'remove', 'close', 'finish', 'add', 'consume']

@@ -89,7 +89,6 @@ export function appLabel({ manifest, hash }: Block): string {
   return `${manifest.name}@${manifest.version} (${hash.slice(0, 8)})`
 }
 
-/** Switches the job to the app in `spec`. */
 export function adoptApp(turn: Turn, job: Job, spec: JobSpec, task: BlobRef | undefined): void {
   const { record } = job
   adoptSpec(turn, job, spec, task)
@@ -112,7 +111,6 @@ export function adoptSpec(turn: Turn, job: Job, spec: JobSpec, task: BlobRef | u
   Object.assign(job, appTerms(record))
 }
 
-/** Index of the current app in the job's app history. */
 export function currentAppIndex({ earlier }: Pick<JobSpec, 'earlier'>): number {
   return earlier?.length ?? 0
 }
@@ -122,7 +120,6 @@ function appOf({ app, params, images }: JobSpec): EarlierApp {
   return { app, params: params.app, ...(image === undefined ? {} : { images: { [app.hash]: image } }) }
 }
 
-/** Job fields derived from the app. */
 export function appTerms(record: JobRecord): Pick<Job, 'needs' | 'appClass'> {
   const { app, images } = record.spec
   return { needs: requirements(record), appClass: appClass(app, images?.[app.hash]?.config.sha256, record.spec.config) }

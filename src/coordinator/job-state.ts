@@ -168,7 +168,6 @@ export function chunksAt({ chunks }: Pick<Job, 'chunks'>, indexes: Iterable<numb
   return [...indexes].map(index => chunks[index]).filter(chunk => chunk !== undefined)
 }
 
-/** An attempt with the chunk and the job it belongs to. */
 export interface AttemptContext<A extends Attempt = Attempt> {
   readonly job: Job
   readonly chunk: Chunk
@@ -505,7 +504,6 @@ export interface LiveState {
   readonly logQuota: Map<string, number>
   /** latest reasons for excluding each worker */
   readonly explanations: Map<string, readonly Reason[]>
-  /** outcome of each worker's last bid */
   readonly outcomes: Map<string, BidOutcome>
   /** latest duration, by host */
   readonly hostMs: Map<string, number>
@@ -528,7 +526,6 @@ export interface LiveState {
   /** results not yet batched, by worker, as epoch by chunk */
   readonly openBatches: Map<string, { readonly since: number; readonly members: Map<number, number> }>
   readonly batches: Map<string, Batch>
-  /** workers that have passed an audit in this job */
   readonly auditedWorkers: Set<string>
   /** results whose files were requested before they were needed */
   readonly prefetched: WeakSet<object>

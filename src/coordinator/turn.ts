@@ -87,7 +87,6 @@ export class Turn extends NodeTurn<CoordinatorState, CoordinatorEffect> {
     this.#dirtyJobs.add(job)
   }
 
-  /** The job's chunks that this turn has changed so far. */
   changedChunks(job: Job): readonly Chunk[] {
     if (!this.#dirtyJobs.has(job)) return []
     return [...this.#dirtyChunks.keys()].filter(chunk => job.chunks[chunk.index] === chunk)

@@ -20,7 +20,6 @@ import { onCheckpoint, onRollback } from './checkpoints.ts'
 import { savesCheckpoints } from './scheduling/absence.ts'
 import { adopt } from './scheduling/adoption.ts'
 
-/** Routes a worker's message to its handler. */
 export function handleWorkerMessage(turn: Turn, peer: string, message: Message): void {
   const { state } = turn
   // a result's content may arrive after its worker was disconnected and evicted, and is still valid

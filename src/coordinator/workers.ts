@@ -86,7 +86,6 @@ export function onWorkerDown(turn: Turn, peer: string): void {
   }
 }
 
-/** Marks or unmarks an own worker. */
 export function setOwnMachine(turn: Turn, peer: string, isOwn: boolean, name?: string): void {
   const { state, now } = turn
   if (name !== undefined) noteMachine(turn, peer, { name })

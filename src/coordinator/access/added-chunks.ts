@@ -38,8 +38,7 @@ export async function addNewChunks(
   if (fresh.size === 0) return added
   requireSpaceFor(job, fresh.size)
   requireJobQuota(io.state, job, record.chunkCount - released + fresh.size)
-  const content = io.locks.openStep(record.id, io.blobs)
-  try {
+  await io.locks.withStep(record.id, io.blobs, async content => {
     const storing = [...fresh.values()].map(async ({ chunk: { key, data, check }, sha256 }): Promise<ChunkRef> => {
       const size =
         data === undefined ? await content.size(sha256) : (await content.put(Buffer.from(data, 'base64'))).size
@@ -52,9 +51,7 @@ export async function addNewChunks(
     await io.reserve.record(inputs.length * CHUNK_BYTES, async () => {
       await io.request({ kind: 'add', jobId: record.id, inputs })
     })
-  } finally {
-    content.close()
-  }
+  })
   return added
 }
 

@@ -31,7 +31,6 @@ import { calendarOf } from '../../model/services.ts'
 import { viewVolunteers, type VolunteersView } from '../reports/volunteers.ts'
 import { eraseNames } from '../workers.ts'
 
-/** Offline machines listed in the status. */
 const MAX_OFFLINE_LISTED = 10
 /** Only the most recent incidents are returned. */
 const MAX_INCIDENTS = 1000
@@ -100,7 +99,6 @@ export class CoordinatorAccess {
     return viewVolunteers(this.#io.state, this.#io.clock.now())
   }
 
-  /** Listen addresses. */
   addresses(): readonly string[] {
     return this.#io.transport.addresses({ isSure: true })
   }
@@ -134,12 +132,9 @@ export class CoordinatorAccess {
    */
   worker(end: string): MachineRecord | undefined {
     const record = viewMachine(this.#io.state, this.#find(end), this.#io.clock.now())
-    return (
-      record && {
-        ...record,
-        machine: { ...this.#withCommands(record.machine), ...this.#versions().get(record.machine.peer) }
-      }
-    )
+    if (record === undefined) return undefined
+    const machine = { ...this.#withCommands(record.machine), ...this.#versions().get(record.machine.peer) }
+    return { ...record, machine }
   }
 
   /** @param end as for `worker` */

@@ -88,9 +88,8 @@ export class JobAccess {
   async submit(request: Submission, submitter?: Submitter): Promise<JobView> {
     const record = await this.#resolve(request, submitter)
     submitter?.requireRight?.()
-    const { reserve } = this.#io
     const bytes = JSON.stringify(record.spec).length
-    await reserve.record(bytes, async () => {
+    await this.#io.reserve.record(bytes, async () => {
       await this.#submitLocks.run(record.id, async () => await this.#begin(record))
     })
     return this.get(record.id)
@@ -205,7 +204,6 @@ export class JobAccess {
     return spec.after === undefined ? { ...entered, SUBMITTED: createdAt } : entered
   }
 
-  /** The jobs that wait for their predecessors. */
   waiting(): readonly Readonly<JobRecord>[] {
     return [...this.#io.state.openJobs].flatMap(({ record }) => (record.isWaiting === true ? record : []))
   }

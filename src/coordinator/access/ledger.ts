@@ -61,12 +61,9 @@ export class LedgerAccess {
    */
   async topUp(
     amount: string,
-    {
-      user = this.#io.state.config.user,
-      key,
-      note = 'top-up'
-    }: { readonly user?: string | undefined; readonly key?: string | undefined; readonly note?: string } = {}
+    options: { readonly user?: string; readonly key?: string; readonly note?: string } = {}
   ): Promise<{ readonly added: string; readonly available: string }> {
+    const { user = this.#io.state.config.user, key, note = 'top-up' } = options
     const units = parseByc(amount)
     await this.#io.request({ kind: 'top-up', user, amount: units, note, ...(key === undefined ? {} : { key }) })
     return { added: formatByc(units), available: formatByc(userFunds(this.#io.state, user)) }
@@ -95,7 +92,6 @@ export class LedgerAccess {
     return { balance: formatByc(total), available: formatByc(userFunds(state, user)) }
   }
 
-  /** Whether the user's account or the worker's was ever credited. */
   wasEverFunded(user: string, worker: string): boolean {
     return [userAccount(user), peerAccount(worker)].some(id => this.#io.state.ledger.account(id).creditsPosted > 0n)
   }
@@ -136,16 +132,10 @@ export class LedgerAccess {
     const entries: EntryView[] = []
     const searched = account === undefined ? limit : SEARCHED_ENTRIES
     for await (const { seq, at, key, transfers } of newestEntries(store, archive, searched)) {
-      const shown = transfers.filter(
-        ({ debit, credit }) => account === undefined || debit === account || credit === account
-      )
-      if (shown.length > 0)
-        entries.push({
-          seq,
-          at,
-          key,
-          transfers: shown.map(transfer => ({ ...transfer, amount: formatByc(BigInt(transfer.amount)) }))
-        })
+      const shown = transfers
+        .filter(({ debit, credit }) => account === undefined || debit === account || credit === account)
+        .map(transfer => ({ ...transfer, amount: formatByc(BigInt(transfer.amount)) }))
+      if (shown.length > 0) entries.push({ seq, at, key, transfers: shown })
       if (entries.length >= limit) break
     }
     return entries

@@ -22,7 +22,6 @@ import { ACKED_RECEIPTS, CHANNELS, type StoredReceipt, UNACKED_RECEIPTS, UNKNOWN
 import type { Turn } from '../turn.ts'
 import { chargeChannelQuota } from './channel-quota.ts'
 
-/** Retransmission interval for unacknowledged receipts. */
 const RESEND_INTERVAL_MS = 10_000
 
 export function channelOf(state: CoordinatorState, worker: string): PayerChannel {

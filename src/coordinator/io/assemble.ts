@@ -2,7 +2,7 @@ import { blobInputs } from '../../data/blocks/task-inputs.ts'
 import { FILE_BYTES, layoutResults, resultsIndex, tooManyResults } from '../../data/blocks/task-files.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
 import { isolatedAssembler } from '../../data/engines/process/engine-process.ts'
-import { type Warn, Warnings } from '../../data/engines/warnings.ts'
+import { Warnings } from '../../data/engines/warnings.ts'
 import type {
   Assembler,
   Block,
@@ -27,21 +27,17 @@ import type { CoordinatorIo } from './coordinator-io.ts'
 import type { StepContent } from './content/job-locks.ts'
 import { writeOutputs } from './content/output-list.ts'
 import { grantContentAccess } from './content/user-content.ts'
-import { processLimits, runEngine } from './run-engine.ts'
+import { type EngineRun, processLimits, runEngine } from './run-engine.ts'
 import { acquireUserPermit } from './user-permits.ts'
 import { ignoredFileTest } from '../../data/compare/rules.ts'
 
 interface Assembled {
-  /** number of output files */
   readonly outputs: number
   readonly resultBytes: number
   readonly warnings: readonly string[]
 }
 
-interface AssembleContext {
-  readonly signal: AbortSignal
-  readonly warn: Warn
-}
+type AssembleContext = Required<Pick<EngineRun, 'signal' | 'warn'>>
 
 /** Assembles the decided results and stores the output with its file list. Failed chunks contribute no files. */
 export async function assembleJob(io: CoordinatorIo, job: Job, signal: AbortSignal): Promise<Assembled> {
@@ -165,13 +161,8 @@ async function* readResults(io: CoordinatorIo, job: Job): AsyncGenerator<ChunkRe
   for await (const [index, files] of RESULTS.entries(io.store, id)) {
     const chunk = Number.parseInt(index, 16)
     const ofChunk = [tests[job.chunks[chunk]?.app ?? 0], tests.at(-1)]
-    yield {
-      chunk,
-      files: named(
-        chunk,
-        files.filter(({ path }) => !ofChunk.some(isIgnored => isIgnored?.(path)))
-      )
-    }
+    const verified = files.filter(({ path }) => !ofChunk.some(isIgnored => isIgnored?.(path)))
+    yield { chunk, files: named(chunk, verified) }
   }
 }
 

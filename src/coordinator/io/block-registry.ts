@@ -15,6 +15,7 @@ import { BLOCKS, GUEST_BLOCKS, TAGS } from '../tables.ts'
 import type { ImageCredentials } from './image-credentials.ts'
 import { checkCompareRules } from '../../data/compare/rules.ts'
 import { validateCheckerConfig } from '../../model/checker-config.ts'
+import { pick } from '../../util/pick.ts'
 
 /** A block whose files are already uploaded. */
 export interface PushedBlock extends Omit<Block, 'hash'> {
@@ -181,10 +182,8 @@ export class BlockRegistry {
    */
   async get(name: string): Promise<RegisteredBlock> {
     const all = await this.list()
-    const { tag } = resolve(
-      name,
-      all.map(entry => ({ ...entry, active: true }))
-    )
+    const asActive = all.map(entry => ({ ...entry, active: true }))
+    const { tag } = resolve(name, asActive)
     return all.find(entry => entry.tag === tag) as RegisteredBlock
   }
 
@@ -228,8 +227,6 @@ export function blockFileNotUploaded(path: string): NightshiftError {
 }
 
 function resolve(name: string, blocks: readonly RegisteredBlock[]): RegisteredBlock {
-  return resolveTag(
-    name,
-    blocks.map(entry => ({ ...entry, name: entry.block.manifest.name, version: entry.block.manifest.version }))
-  )
+  const named = blocks.map(entry => ({ ...entry, ...pick(entry.block.manifest, ['name', 'version']) }))
+  return resolveTag(name, named)
 }

@@ -15,6 +15,7 @@ import { appLimits, specOfApp } from '../scheduling/task.ts'
 import type { CoordinatorEffect } from '../effects.ts'
 import { blobInputs } from '../../data/blocks/task-inputs.ts'
 import { currentAppIndex } from '../job-app.ts'
+import type { StepContent } from './content/job-locks.ts'
 
 /** Starting the comparator may take longer than a very short task. */
 const MIN_TIMEOUT_S = 60
@@ -36,16 +37,13 @@ export async function compareStoredResults(
   if (executor === undefined) return { text: 'it has no sandbox for programs of the machine' }
   const settings = compareSettingsOf(spec)
   const limits = engineLimits(Math.max(MIN_TIMEOUT_S, spec.config.taskTimeout))
-  const printed = io.locks.openStep(id, store)
-  try {
+  return await io.locks.withStep(id, store, async printed => {
     const sandbox = throughSandbox(io, job, chunk, printed, signal)
     const run = { id: `${id}-compare-${chunk}`, executor, sandbox, settings, limits, signal }
     const comparison = await runComparator(run, await withContent(store, baseline), await withContent(store, other))
     const severity = comparison.largest[0]?.severity ?? 'yes'
     return { verdict: severity === 'different' ? 'no' : severity, comparison }
-  } finally {
-    printed.close()
-  }
+  })
 }
 
 async function withContent(store: ChunkStore, files: readonly FileRef[]): Promise<readonly ComparedFile[]> {
@@ -56,7 +54,7 @@ function throughSandbox(
   io: CoordinatorIo,
   { record, chunks }: Job,
   chunk: number,
-  printed: ReturnType<CoordinatorIo['locks']['openStep']>,
+  printed: StepContent,
   signal: AbortSignal
 ): ThroughSandbox | string {
   const { id } = record

@@ -58,8 +58,9 @@ export class EffectRunner {
   readonly #cleanupQueue = createSemaphore(1)
   /** serialized, as passes modify the same, possibly large, lists */
   readonly #gcQueue = createSemaphore(1)
-  #isGcQueued = false
-  readonly #stagingQueue = { enqueue: createSemaphore(1), isQueued: false }
+  readonly #stagingQueue = createSemaphore(1)
+  /** the queues in which a pass waits to begin */
+  readonly #withPassQueued = new Set<Semaphore>()
 
   constructor(io: CoordinatorIo) {
     this.#io = io
@@ -98,51 +99,40 @@ export class EffectRunner {
     const io = this.#io
     switch (effect.kind) {
       case 'changed':
-        io.changes.notify(effect.jobId)
-        break
+        return io.changes.notify(effect.jobId)
       case 'note':
-        this.#notes.write(effect.level, effect.about, effect.text)
-        break
+        return this.#notes.write(effect.level, effect.about, effect.text)
       case 'log':
-        io.logs.add(effect.attempt, effect.worker, effect.stream, effect.text)
-        break
+        return io.logs.add(effect.attempt, effect.worker, effect.stream, effect.text)
       case 'stop':
-        this.#stopJob(effect.jobId)
-        break
+        return this.#stopJob(effect.jobId)
       case 'make-receipt':
-        this.#makeReceipt(effect.jobId)
-        break
+        return this.#makeReceipt(effect.jobId)
       case 'tidy':
         this.#collectGarbage()
-        this.#removeDirectData()
-        break
+        return this.#removeDirectData()
       case 'fetch-input':
-        this.#startLimitedStep(effect, async (job, signal) => {
+        return this.#startLimitedStep(effect, async (job, signal) => {
           const input = await fetchInput(io, job, signal)
           if (!signal.aborted) io.post({ kind: 'input-fetched', jobId: effect.jobId, ...input })
         })
-        break
       case 'partition':
-        this.#startLimitedStep(effect, async (job, signal) => await partitionJob(io, job, effect.run, signal))
-        break
+        return this.#startLimitedStep(effect, async (job, signal) => await partitionJob(io, job, effect.run, signal))
       case 'ingest':
-        this.#ingest(effect)
-        break
+        return this.#ingest(effect)
       case 'assemble':
-        this.#startLimitedStep(effect, async (job, signal) => {
+        return this.#startLimitedStep(effect, async (job, signal) => {
           const assembled = await assembleJob(io, job, signal)
           signal.throwIfAborted()
           io.post({ kind: 'assembled', jobId: effect.jobId, ...assembled })
         })
-        break
       case 'deliver':
-        this.#startLimitedStep(effect, async (job, signal) => {
+        return this.#startLimitedStep(effect, async (job, signal) => {
           await deliverOutputs(io, job, signal)
           if (!signal.aborted) io.post({ kind: 'delivered', jobId: effect.jobId })
         })
-        break
       case 'run-reference':
-        this.#startStep(
+        return this.#startStep(
           effect.attempt.jobId,
           async (job, signal) => {
             if (effect.delayMs !== undefined) await rest(effect.delayMs)
@@ -161,16 +151,14 @@ export class EffectRunner {
           },
           () => io.log.error({ attempt: attemptKey(effect.attempt) }, 'a reference run could not be started')
         )
-        break
       case 'log-ignored-files':
-        this.#startStep(
+        return this.#startStep(
           effect.attempt.jobId,
           async job => await logIgnoredFiles(io, job, effect),
           error => io.log.warn({ err: error, attempt: attemptKey(effect.attempt) }, 'unverified files were not logged')
         )
-        break
       case 'check-results':
-        this.#startStep(
+        return this.#startStep(
           effect.jobId,
           async (job, signal) => {
             const check = async (store: ChunkStore) =>
@@ -178,50 +166,38 @@ export class EffectRunner {
             const checked = await io.storage.of(job).withChunk(effect.chunk, check)
             if (!signal.aborted) io.post(checked)
           },
-          ({ message }) => {
-            io.post({
-              kind: 'results-checked',
-              jobId: effect.jobId,
-              chunk: effect.chunk,
-              values: effect.results.map(({ value }) => value),
-              text: message,
-              unavailableAt: []
-            })
+          ({ message: text }) => {
+            const { jobId, chunk, results } = effect
+            const values = results.map(({ value }) => value)
+            io.post({ kind: 'results-checked', jobId, chunk, values, text, unavailableAt: [] })
           }
         )
-        break
       case 'check-claim':
         // not a step of its job, which may have ended
-        this.#track(
+        return this.#track(
           checkClaim(io, effect.claim, this.#closing.signal).then(checked => io.post(checked)),
           error => {
             if (!this.#closing.signal.aborted)
               io.post({ kind: 'claim-checked', agrees: false, text: errorMessage(error) })
           }
         )
-        break
       case 'read-paid':
-        this.#startStep(effect.jobId, async (_, signal) => {
+        return this.#startStep(effect.jobId, async (_, signal) => {
           const read = await readPaidChunks(io.store, effect)
           if (!signal.aborted) io.post({ kind: 'paid-read', jobId: effect.jobId, read })
         })
-        break
       case 'read-consumed':
-        this.#readConsumed(effect)
-        break
+        return this.#readConsumed(effect)
       case 'fetch-results':
-        this.#fetchResults(effect)
-        break
+        return this.#fetchResults(effect)
       case 'fetch-checkpoint':
-        this.#startStep(effect.attempt.jobId, async (_, signal) => await this.#checkpoints.fetch(effect, signal))
-        break
+        return this.#startStep(effect.attempt.jobId, async (_, signal) => await this.#checkpoints.fetch(effect, signal))
       case 'delete-checkpoint':
         // at once, since each interval brings another; no other record refers to a checkpoint
-        this.#cleanUp(this.#cleanupQueue, async () => await io.blobs.delete(effect.content.sha256))
-        break
+        return this.#cleanUp(this.#cleanupQueue, async () => await io.blobs.delete(effect.content.sha256))
       case 'accept-files':
         for (const { sha256 } of effect.files) io.locks.unaccepted.forget(sha256)
-        break
+        return
       case 'stop-fetch':
         for (const [stop, key] of this.#fetches) if (key === fetchKey(effect)) stop.abort()
     }
@@ -335,12 +311,7 @@ export class EffectRunner {
   /** Staging keys have a queue of their own, since a bucket may be slow. */
   #removeDirectData(): void {
     this.#cleanUp(this.#cleanupQueue, async () => await this.#io.storage.removeWindows())
-    if (this.#stagingQueue.isQueued) return
-    this.#stagingQueue.isQueued = true
-    this.#cleanUp(this.#stagingQueue.enqueue, async signal => {
-      this.#stagingQueue.isQueued = false
-      await removeStagingAreas(this.#io, signal)
-    })
+    this.#queuePass(this.#stagingQueue, removeStagingAreas)
   }
 
   /** A failed receipt stays due and is retried at the next start. */
@@ -351,13 +322,17 @@ export class EffectRunner {
     })
   }
 
-  /** Requests coalesce into one queued pass. */
   #collectGarbage(): void {
-    if (this.#isGcQueued) return
-    this.#isGcQueued = true
-    this.#cleanUp(this.#gcQueue, async signal => {
-      this.#isGcQueued = false
-      await collectContentGarbage(this.#io, signal)
+    this.#queuePass(this.#gcQueue, collectContentGarbage)
+  }
+
+  /** Requests coalesce into one queued pass. */
+  #queuePass(queue: Semaphore, pass: (io: CoordinatorIo, signal: AbortSignal) => Promise<void>): void {
+    if (this.#withPassQueued.has(queue)) return
+    this.#withPassQueued.add(queue)
+    this.#cleanUp(queue, async signal => {
+      this.#withPassQueued.delete(queue)
+      await pass(this.#io, signal)
     })
   }
 

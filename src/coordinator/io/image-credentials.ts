@@ -3,6 +3,7 @@ import { replaceFile } from '../../fs/replace-file.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Credentials } from '../../runtime/images/registry.ts'
 import { ignoreMissing } from '../../util/fallible.ts'
+import { createSemaphore } from '../../util/limits/semaphore.ts'
 
 /** Logins per member; the oldest are evicted. Every job with a private image reads all of them. */
 const MAX_LOGINS = 100
@@ -14,7 +15,7 @@ const MAX_LOGINS = 100
 export class ImageCredentials {
   readonly #path: string
   readonly #maxLogins: number
-  #writing: Promise<void> = Promise.resolve()
+  readonly #mutex = createSemaphore(1)
 
   constructor(path: string, maxLogins = MAX_LOGINS) {
     this.#path = path
@@ -34,15 +35,13 @@ export class ImageCredentials {
    */
   async set(blockHash: string, { username, token }: Credentials, by?: string): Promise<void> {
     const key = by === undefined ? blockHash : `${blockHash}/${by}`
-    const done = this.#writing.then(async () => {
+    await this.#mutex(async () => {
       const others = Object.entries(await this.#read()).filter(([it]) => it !== key)
       const theirs = others.filter(([it]) => by !== undefined && it.endsWith(`/${by}`))
       const old = new Set(theirs.slice(0, Math.max(0, theirs.length + 1 - this.#maxLogins)))
       const kept = others.filter(login => !old.has(login))
       await replaceFile(this.#path, JSON.stringify(Object.fromEntries([...kept, [key, { username, token }]])))
     })
-    this.#writing = done.catch(() => undefined)
-    await done
   }
 
   async #read(): Promise<Record<string, Credentials>> {

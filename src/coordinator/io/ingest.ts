@@ -19,8 +19,7 @@ import { sha256Of } from '../../fs/file-hash.ts'
  */
 export async function ingestJob(io: CoordinatorIo, job: Job, signal: AbortSignal): Promise<void> {
   const { id: jobId, spec } = job.record
-  const content = io.locks.openStep(jobId, io.blobs)
-  try {
+  await io.locks.withStep(jobId, io.blobs, async content => {
     content.waitForSpace = await io.waits.spaceWaiter(jobId, signal)
     if (isListed(job.record)) return await downloadListed(io, job, content, signal)
     for (const { index, input } of job.chunks) {
@@ -34,9 +33,7 @@ export async function ingestJob(io: CoordinatorIo, job: Job, signal: AbortSignal
     }
     await io.caughtUp()
     await hashJobSource(io, job, content, signal)
-  } finally {
-    content.close()
-  }
+  })
 }
 
 /** Concurrent downloads; small objects are latency-bound. */

@@ -8,15 +8,10 @@ import type { CoordinatorState } from '../state.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 
 /** A job's blocks, excluding built-in engines. */
-export function blocksOf({
-  app,
-  partitioner,
-  assembler
-}: Pick<JobSpec, 'app' | 'partitioner' | 'assembler'>): readonly Block[] {
-  return [app, ...[partitioner, assembler].flatMap(choice => ('block' in choice ? [choice.block] : []))]
+export function blocksOf(spec: Pick<JobSpec, 'app' | 'partitioner' | 'assembler'>): readonly Block[] {
+  return [spec.app, ...[spec.partitioner, spec.assembler].flatMap(choice => ('block' in choice ? [choice.block] : []))]
 }
 
-/** Timeout of an image pull during submission. */
 const PULL_TIMEOUT_MS = 30 * 60_000
 
 /**
@@ -33,11 +28,8 @@ export async function resolveImages(
   if (blocks.length === 0) return undefined
   const images: Record<string, Image> = {}
   for (const block of blocks) {
-    const {
-      name,
-      version,
-      platform_config: { container, private_image: isPrivate }
-    } = block.manifest
+    const { name, version, platform_config: config } = block.manifest
+    const { container, private_image: isPrivate } = config
     if (container === undefined || container === '') {
       throw new NightshiftError('NS_E_MANIFEST_INVALID', `${name}@${version} runs in a container but names no image`, {
         remedy: 'set platform_config.container in its manifest.json'

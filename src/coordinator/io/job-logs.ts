@@ -5,7 +5,7 @@ import type { AttemptId } from '../../model/task.ts'
 import { DiskReserve } from '../../fs/disk-reserve.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 import { RootedDir } from '../../fs/rooted-dir.ts'
-import { ignoreMissing } from '../../util/fallible.ts'
+import { ignoreMissing, orUndefined } from '../../util/fallible.ts'
 import { FailureStreak } from '../../util/failure-streak.ts'
 
 export interface LogLine {
@@ -148,14 +148,9 @@ export class JobLogs {
 
 /** Undefined for an empty or partial line. Lines in data format 1 have no timestamp. */
 function parsedLine(text: string, defaultAt: number): LogLine | undefined {
-  try {
-    return { at: defaultAt, ...(JSON.parse(text) as Omit<LogLine, 'at'>) }
-  } catch {
-    return undefined
-  }
+  return orUndefined(() => ({ at: defaultAt, ...(JSON.parse(text) as Omit<LogLine, 'at'>) }))
 }
 
-/** Listeners by job. */
 export class JobListeners {
   readonly #byJob = new Map<string, Set<() => void>>()
   readonly #global = new Set<(jobId: string) => void>()

@@ -178,6 +178,11 @@ async function* lines({ record, store }: EndedJob, numbers: Numbers, sums: LineS
 
 function lineOf(chunk: Chunk, { workers, batches }: Numbers, manifest: Manifest, spec: JobSpec): ChunkLine {
   const winners = chunk.state === 'DECIDED' ? attemptsIn(chunk, 'SETTLED') : []
+  const paid = ({ worker, epoch, price }: Pick<Attempt, 'worker' | 'epoch' | 'price'>) => ({
+    worker: numberOf(worker, workers),
+    epoch,
+    paid: price.toString()
+  })
   const revoked = attemptsIn(chunk, 'REVOKED').filter(isPaid)
   return {
     chunk: chunk.index,
@@ -188,23 +193,13 @@ function lineOf(chunk: Chunk, { workers, batches }: Numbers, manifest: Manifest,
       ? { resultHash: chunk.value, verified: verifiedBy(chunk, winners, batches, manifest) }
       : {}),
     by: winners.map(({ worker, epoch, price, own, revision = 0, result: { value, attestation } }) => ({
-      worker: numberOf(worker, workers),
-      epoch,
-      paid: price.toString(),
+      ...paid({ worker, epoch, price }),
       ...(hadOtherLimits(spec, revision) ? { revision } : {}),
       ...(value === chunk.value ? {} : { resultHash: value }),
       ...(own === true && attestation === '' ? { own } : {}),
       attestation
     })),
-    ...(revoked.length === 0
-      ? {}
-      : {
-          revoked: revoked.map(({ worker, epoch, price }) => ({
-            worker: numberOf(worker, workers),
-            epoch,
-            paid: price.toString()
-          }))
-        }),
+    ...(revoked.length === 0 ? {} : { revoked: revoked.map(paid) }),
     ...reusedFields(chunk),
     executions: chunk.epoch
   }

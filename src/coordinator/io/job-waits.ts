@@ -1,15 +1,12 @@
 // Waits out faults on the coordinator's side that pass by themselves: a full disk, or a server that is away.
 import { delay, type IdleTimer, idleTimer } from '#timers'
 import { watchOutages } from '../../data/sources/outages.ts'
-import { admittedBytes, type DiskReserve } from '../../fs/disk-reserve.ts'
+import { admittedBytes } from '../../fs/disk-reserve.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
-import type { Clock } from '../../model/services.ts'
 import { jobEnded } from '../../model/states.ts'
 import { MIB } from '../../model/units.ts'
-import type { CoordinatorEvent } from '../events.ts'
 import { COORDINATOR_DISK_FULL } from '../scheduling/filters.ts'
-import type { CoordinatorState } from '../state.ts'
-import type { OpenedLocation } from './storage-io.ts'
+import type { OpenedLocation, StorageIo } from './storage-io.ts'
 import { asNightshiftError } from '../../model/errors.ts'
 
 const MAX_WAIT_MS = 24 * 3_600_000
@@ -20,12 +17,7 @@ const ABANDONED_MS = 5 * POLL_MS.max
 const LOW_SPACE_BYTES = 64 * MIB
 const DISK = 'disk'
 
-interface Services {
-  readonly state: CoordinatorState
-  readonly clock: Clock
-  readonly reserve: DiskReserve
-  readonly post: (event: CoordinatorEvent) => void
-}
+type Services = Pick<StorageIo, 'state' | 'clock' | 'reserve' | 'post'>
 
 interface Wait {
   readonly since: number

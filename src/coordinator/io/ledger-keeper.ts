@@ -4,11 +4,10 @@ import { databaseLines, seqOfLine } from '../../ledger/journal-lines.ts'
 import { LedgerWatch } from '../../ledger/ledger-watch.ts'
 import { entryTexts } from '../../ledger/stored-ledger.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import type { JournalArchive, Store } from '../../model/services.ts'
 import { jobEnded } from '../../model/states.ts'
-import type { CoordinatorEvent } from '../events.ts'
 import { postedTo, promised } from '../billing/receipts.ts'
 import type { CoordinatorState } from '../state.ts'
+import type { CoordinatorIo } from './coordinator-io.ts'
 
 /** Batch sizes, in journal entries. */
 const REPLAY_BATCH = 500
@@ -17,12 +16,7 @@ const ARCHIVE_BATCH = 5000
 const FLUSH_TRIES = 200
 const POLL_MS = 25
 
-interface KeeperDeps {
-  readonly state: CoordinatorState
-  readonly store: Store
-  readonly archive: JournalArchive
-  /** enqueues an event; resolves once its outcome is durable */
-  readonly request: (event: CoordinatorEvent) => Promise<void>
+interface KeeperDeps extends Pick<CoordinatorIo, 'state' | 'store' | 'archive' | 'request'> {
   /** yields for at least `ms` */
   readonly pause: (ms: number) => Promise<void>
 }
@@ -81,12 +75,8 @@ export class LedgerKeeper {
 
   /** Returns true if a batch was archived, so more may remain. */
   async #archiveBatch(): Promise<boolean> {
-    const {
-      state: { ledger },
-      store,
-      archive,
-      request
-    } = this.#deps
+    const { state, store, archive, request } = this.#deps
+    const { ledger } = state
     const first = ledger.pruned.seq + 1
     const last = Math.min(ledger.prunable, this.#watch.seq, first + ARCHIVE_BATCH - 1)
     if (last < first) return false

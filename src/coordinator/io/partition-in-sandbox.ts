@@ -1,3 +1,4 @@
+import { buffer } from 'node:stream/consumers'
 import { chunkFiles } from '../../data/blocks/task-files.ts'
 import { blobInputs } from '../../data/blocks/task-inputs.ts'
 import { bypassSource } from '../../data/sources/input-files.ts'
@@ -54,14 +55,8 @@ export async function cutInSandbox(
     input: { directory: 'SOURCE_DIR', files },
     collect: async file => {
       if ('manifest' in run.engine || file.path !== CUTS_FILE) await onChunk(file)
-      else if (file.size <= MAX_CUTS_BYTES) cuts = await jsonOf(file.data)
+      else if (file.size <= MAX_CUTS_BYTES) cuts = JSON.parse(String(await buffer(file.data)))
     }
   })
   return cuts
-}
-
-async function jsonOf(data: AsyncIterable<Uint8Array>): Promise<unknown> {
-  const parts: Uint8Array[] = []
-  for await (const part of data) parts.push(part)
-  return JSON.parse(Buffer.concat(parts).toString('utf8'))
 }

@@ -31,7 +31,6 @@ import { postReusedResults } from './reuse.ts'
 import { whenSpace } from '../../fs/disk-reserve.ts'
 import { cutInSandbox, partitionInSandbox } from './partition-in-sandbox.ts'
 
-/** Chunks in one event. */
 const EVENT_CHUNKS = 256
 
 /**
@@ -42,8 +41,7 @@ const EVENT_CHUNKS = 256
  */
 export async function partitionJob(io: CoordinatorIo, job: Job, run: number, signal: AbortSignal): Promise<void> {
   const { record } = job
-  const content = io.locks.openStep(record.id, io.blobs)
-  try {
+  await io.locks.withStep(record.id, io.blobs, async content => {
     content.waitForSpace = await io.waits.spaceWaiter(record.id, signal)
     // any other job has done this while it fetched its input
     if ((record.spec.dataSource ?? record.spec.inputFrom) === undefined)
@@ -88,9 +86,7 @@ export async function partitionJob(io: CoordinatorIo, job: Job, run: number, sig
       usualBytes,
       warnings: warnings.texts
     })
-  } finally {
-    content.close()
-  }
+  })
 }
 
 /** A counted or assumed number of chunks. */

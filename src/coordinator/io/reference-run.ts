@@ -93,7 +93,6 @@ export async function runResultChecker(
 ): Promise<ResultsChecked> {
   const { id } = job.record
   const spec = specOfApp(job.record.spec, job.chunks[index]?.app ?? 0)
-  const content = io.locks.openStep(id, store)
   const unavailableAt = new Set<string>()
   const done = (found: Pick<ResultsChecked, 'verdict' | 'text' | 'comparison'>): ResultsChecked => ({
     kind: 'results-checked',
@@ -103,17 +102,10 @@ export async function runResultChecker(
     unavailableAt: [...unavailableAt],
     ...found
   })
-  try {
+  return await io.locks.withStep(id, store, async content => {
     for (const { files, from } of results) {
-      if (
-        !(await fetchFiles(
-          io,
-          content,
-          { files, from: from.filter(peer => peer !== io.state.self) },
-          unavailableAt,
-          signal
-        ))
-      )
+      const wanted = { files, from: from.filter(peer => peer !== io.state.self) }
+      if (!(await fetchFiles(io, content, wanted, unavailableAt, signal)))
         return done({ text: 'the result files could not be fetched' })
     }
     const entrypoint = resultCheckerOf(spec.app.manifest)
@@ -147,9 +139,7 @@ export async function runResultChecker(
     const empty = dirs.map(() => [])
     const runsWithoutThem = (await askChecker(run, empty)).verdict !== undefined
     return done(runsWithoutThem ? { verdict: 'failed', ...(await askChecker(run, dirs)) } : opinion)
-  } finally {
-    content.close()
-  }
+  })
 }
 
 async function askChecker(

@@ -45,8 +45,7 @@ export async function fetchResultFiles(
   const job = io.state.jobs.get(jobId)
   // capture it now: the job drops the value after payment
   const itsChunk = job?.chunks[chunk]
-  const content = io.locks.openStep(jobId, store)
-  try {
+  await io.locks.withStep(jobId, store, async content => {
     const unavailableAt = new Set<string>()
     const onHeld = (isHeld: boolean): void => {
       if (!signal.aborted) io.post({ kind: 'results-held', jobId, chunk, from, isHeld })
@@ -66,9 +65,7 @@ export async function fetchResultFiles(
       for (const { sha256 } of result.files) io.locks.unaccepted.forget(sha256)
     if (!signal.aborted)
       io.post({ kind: 'results-stored', jobId, chunk, value, stored, unavailableAt: [...unavailableAt] })
-  } finally {
-    content.close()
-  }
+  })
 }
 
 /**

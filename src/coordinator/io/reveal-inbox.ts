@@ -28,7 +28,6 @@ import { attemptPolicy, mayRevealDirectly } from '../verification/attempt-policy
 /** Errors attributable to the sender. No other error justifies a strike. */
 const SENDER_ERRORS: readonly ErrorCode[] = ['NS_E_BLOB_CORRUPT', 'NS_E_PROTOCOL', 'NS_E_TOO_LARGE']
 
-/** Concurrent reveals with inline files, per worker. */
 const INLINE_REVEALS_PER_WORKER = 64
 /** Concurrent file list downloads per worker. */
 const LIST_FETCHES_PER_WORKER = 1

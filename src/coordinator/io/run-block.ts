@@ -10,6 +10,7 @@ import { platformSettingsOf } from '../scheduling/task.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { Limiter } from '../../util/limits/limiter.ts'
 import { runWithCheckpoints } from '../../runtime/checkpoints/checkpointed-run.ts'
+import { pick } from '../../util/pick.ts'
 
 export interface BlockRun
   extends
@@ -51,31 +52,22 @@ export async function runBlock(io: CoordinatorIo, run: BlockRun): Promise<TaskOu
   // recheck: jobs survive restarts, and the owner may have restarted to disallow such containers
   if (user !== undefined) requireSandboxFor(io, user, block)
   const task: Task = {
-    id: run.id,
+    ...pick(run, ['id', 'input', 'output', 'cpus', 'extraFiles', 'extraInputs']),
     kind: manifest.type,
     platform: manifest.platform,
     entrypoint: manifest.entrypoint,
     bundle: await blobInputs(block.files, io.blobs),
     bundleKey: block.hash,
-    input: run.input,
-    output: run.output,
-    cpus: run.cpus,
     env: {
       ...(secrets.length === 0 || user === undefined ? {} : await io.secrets(user, secrets)),
       ...blockEnvironment(run.env)
     },
-    ...(run.extraFiles === undefined ? {} : { extraFiles: run.extraFiles }),
-    ...(run.extraInputs === undefined ? {} : { extraInputs: run.extraInputs }),
     limits: { ...run.limits, memoryMiB: Math.min(run.limits.memoryMiB, io.memoryMiB) },
     ...platformSettingsOf(block, run.images)
   }
   const imagePart = (part: ImagePart): Promise<AsyncIterable<Uint8Array>> => Promise.resolve(io.images.part(part))
-  if (run.isThrough === true)
-    return await runQueuedForUser(executor, user ?? '', asThroughTask(task), {
-      signal: run.signal,
-      collect: run.collect,
-      imagePart
-    })
+  const taskIo = { ...pick(run, ['signal', 'collect']), imagePart }
+  if (run.isThrough === true) return await runQueuedForUser(executor, user ?? '', asThroughTask(task), taskIo)
   // a run that checks an untrusted worker starts with an empty cache, as that worker did
   const isCheck = manifest.type === 'app' && record?.spec.config.trust !== 'local'
   const hasCache = user !== undefined && !isCheck && block.isMembersContainer !== true
@@ -88,7 +80,7 @@ export async function runBlock(io: CoordinatorIo, run: BlockRun): Promise<TaskOu
         ? await executor.run(part, partIo)
         : await runQueuedForUser(executor, user ?? '', part, partIo),
     withCache,
-    { signal: run.signal, collect: run.collect, imagePart, ...(run.onLog === undefined ? {} : { onLog: run.onLog }) },
+    { ...taskIo, ...pick(run, ['onLog']) },
     checkpointSettingsOf(manifest)
   )
 }

@@ -18,6 +18,8 @@ import { acquireUserPermit } from './user-permits.ts'
 import { changedDefaults } from '../../util/changed-defaults.ts'
 import { taskTimeoutRemedy } from '../remedies.ts'
 import { COMPARATOR } from '../../data/compare/run-comparator.ts'
+import { isObject, tryParseJson } from '../../util/json.ts'
+import { pick } from '../../util/pick.ts'
 
 /** Preloads all programs that a job may need, so that an upgrade can replace their files. */
 export function preloadPrograms(): void {
@@ -62,9 +64,7 @@ export async function runEngine(
   { engine, jobId, spec, chunkCount, keepsLog, ...run }: EngineRun
 ): Promise<void> {
   const { name, output, chunk } = STEPS[kind]
-  const onLog: TaskIo['onLog'] = (stream, text) => {
-    io.logs.add({ jobId, chunk, epoch: 0 }, kind, stream, text)
-  }
+  const onLog: TaskIo['onLog'] = (stream, text) => io.logs.add({ jobId, chunk, epoch: 0 }, kind, stream, text)
   const common = {
     ...run,
     id: `${jobId}-${name}`,
@@ -101,7 +101,6 @@ export function engineLimits(taskTimeoutSeconds: number): Limits {
   }
 }
 
-/** One run of a built-in engine that is a program. */
 interface ProgramRun
   extends
     Pick<Task, 'id' | 'input' | 'extraFiles' | 'extraInputs' | 'limits'>,
@@ -152,25 +151,21 @@ export async function runEngineProgram(io: Pick<CoordinatorIo, 'executors'>, run
     sandboxFor(io, engine),
     run.user ?? '',
     {
-      id: run.id,
+      ...pick(run, ['id', 'input', 'extraFiles', 'extraInputs', 'limits']),
       kind: engine.kind,
       platform: 'host',
       entrypoint: PROGRAM_ENTRY,
       bundle: bundle.files,
       bundleKey: bundle.key,
-      input: run.input,
       output: engine.kind === 'partitioner' ? 'CHUNKS_DIR' : 'OUTPUT_DIR',
       env: {
         ...blockEnvironment(run.env),
         ENGINE: engine.name,
         ...(changedDefaults.keepsGreyTiles ? {} : { GREY_AS_RGB: '1' })
       },
-      ...(run.extraFiles === undefined ? {} : { extraFiles: run.extraFiles }),
-      ...(run.extraInputs === undefined ? {} : { extraInputs: run.extraInputs }),
-      limits: run.limits,
       host: { programs: engine.program.programs, pythonModules: [], network: 'none' }
     },
-    { signal, collect: run.collect, ...(run.onLog === undefined ? {} : { onLog: run.onLog }) }
+    pick(run, ['signal', 'collect', 'onLog'])
   )
   forwardWarnings(outcome.logs.stderr, run.warn)
   if (outcome.ok) return outcome.usage
@@ -183,22 +178,14 @@ export async function runEngineProgram(io: Pick<CoordinatorIo, 'executors'>, run
   )
 }
 
-interface EngineFailureReport {
-  readonly message: string
-  readonly remedy?: string
-}
-
 /** The last failure that the program reported. Untrusted, as its input may have compromised it. */
-function failureIn(stderr: string): EngineFailureReport | undefined {
+function failureIn(stderr: string): { readonly message: string; readonly remedy?: string } | undefined {
   const line = stderr.split('\n').findLast(text => text.startsWith(FAILURE_MARK))
   if (line === undefined) return undefined
-  try {
-    const { message, remedy } = JSON.parse(line.slice(FAILURE_MARK.length)) as Record<string, unknown>
-    if (typeof message !== 'string') return undefined
-    return { message: message.slice(0, 2000), ...(typeof remedy === 'string' ? { remedy: remedy.slice(0, 500) } : {}) }
-  } catch {
-    return undefined
-  }
+  const report = tryParseJson(line.slice(FAILURE_MARK.length))
+  const { message, remedy } = isObject(report) ? report : {}
+  if (typeof message !== 'string') return undefined
+  return { message: message.slice(0, 2000), ...(typeof remedy === 'string' ? { remedy: remedy.slice(0, 500) } : {}) }
 }
 
 const PROCESS_MEMORY_MIB = 2048

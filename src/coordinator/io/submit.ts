@@ -38,6 +38,7 @@ import { viewMachines } from '../reports/views.ts'
 import { calendarOf } from '../../model/services.ts'
 import { withRuleDifferences } from './rule-differences.ts'
 import { defaultBudgetOf } from '../billing/funds.ts'
+import { pick } from '../../util/pick.ts'
 
 /** The submitting user; default: the coordinator's owner. */
 export interface Submitter {
@@ -73,10 +74,7 @@ export async function resolveJobRequest(
     assembler: await chooseEngine(io, request.assembler, 'assembler', search),
     params: { partitioner: {}, app: await validateParams(paramsTarget(app), request.params.app, user), assembler: {} },
     source: request.source.map(file => ({ ...file, path: checkRelativePath(file.path) })),
-    ...(request.dataSource === undefined ? {} : { dataSource: request.dataSource }),
-    ...(request.dataDestination === undefined ? {} : { dataDestination: request.dataDestination }),
-    ...(request.after === undefined ? {} : { after: request.after }),
-    ...(request.inputFrom === undefined ? {} : { inputFrom: request.inputFrom }),
+    ...pick(request, ['dataSource', 'dataDestination', 'after', 'inputFrom']),
     ...resolveReuse(io.state, user, request.resultsFrom),
     config: withPeerIds(io, request.config)
   }
@@ -221,14 +219,11 @@ function withPeerIds<T extends JobSettings>({ state, clock }: CoordinatorIo, set
 /** Returns undefined until the job is partitioned. */
 async function storeTask(io: CoordinatorIo, { record, task }: Job, spec: JobSpec): Promise<BlobRef | undefined> {
   if (task === undefined) return undefined
-  const content = io.locks.openStep(record.id, io.blobs)
-  try {
+  return await io.locks.withStep(record.id, io.blobs, async content => {
     const stored = await content.put(Buffer.from(JSON.stringify(taskOf(spec, record.chunkCount))))
     await io.blobs.sync()
     return stored
-  } finally {
-    content.close()
-  }
+  })
 }
 
 /** Validates the assembler and parameters of a retry. Returns undefined when it changes neither. */

@@ -22,7 +22,6 @@ export interface JobDemand {
   readonly dropped?: readonly string[]
 }
 
-/** A connected worker of an autoscaled group. */
 export interface GroupWorker {
   readonly peer: string
   readonly isBusy: boolean

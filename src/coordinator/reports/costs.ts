@@ -51,14 +51,7 @@ interface Share {
 /** Accumulates costs chunk by chunk, since a job may have a hundred thousand. */
 export class JobCostCounter {
   readonly #self: string
-  #executions = 0
-  #first = 0
-  #replicas = 0
-  #retries = 0
-  #own = 0
-  #queueMs = 0
-  #runMs = 0
-  #verifyMs = 0
+  readonly #totals = { executions: 0, first: 0, replicas: 0, retries: 0, own: 0, queueMs: 0, runMs: 0, verifyMs: 0 }
   /** result count by price; a job has few distinct prices */
   readonly #prices = new Map<bigint, number>()
   readonly #shares = new Map<string, Share>()
@@ -69,26 +62,27 @@ export class JobCostCounter {
   }
 
   add({ attempts, storedAt }: Chunk): void {
+    const totals = this.#totals
     let lost = 0
     let fresh = true
     for (const attempt of [...attempts].sort((a, b) => a.epoch - b.epoch)) {
-      this.#executions++
-      if (attempt.worker === this.#self) this.#own++
-      else if (fresh) this.#first++
+      totals.executions++
+      if (attempt.worker === this.#self) totals.own++
+      else if (fresh) totals.first++
       else if (lost > 0) {
-        this.#retries++
+        totals.retries++
         lost--
-      } else this.#replicas++
+      } else totals.replicas++
       if (attempt.worker !== this.#self) fresh = false
       const share = this.#share(attempt.worker)
       share.executions++
       const ran = attempt.usage?.wallMs ?? 0
       share.runMs += ran
-      this.#runMs += ran
+      totals.runMs += ran
       if (attempt.commitment !== undefined) {
         const { at } = attempt.commitment
-        this.#queueMs += Math.max(0, at - attempt.leasedAt - ran)
-        if (storedAt !== undefined) this.#verifyMs += Math.max(0, storedAt - at)
+        totals.queueMs += Math.max(0, at - attempt.leasedAt - ran)
+        if (storedAt !== undefined) totals.verifyMs += Math.max(0, storedAt - at)
       }
       if ('reason' in attempt) {
         lost++
@@ -104,18 +98,15 @@ export class JobCostCounter {
   }
 
   result(): JobCosts {
+    const totals = this.#totals
     const workers = [...this.#shares].sort(([, a], [, b]) =>
       a.paid === b.paid ? b.executions - a.executions : a.paid < b.paid ? 1 : -1
     )
     return {
-      executions: this.#executions,
-      first: this.#first,
-      replicas: this.#replicas,
-      retries: this.#retries,
-      own: this.#own,
-      queueMs: Math.round(this.#queueMs),
-      runMs: Math.round(this.#runMs),
-      verifyMs: Math.round(this.#verifyMs),
+      ...totals,
+      queueMs: Math.round(totals.queueMs),
+      runMs: Math.round(totals.runMs),
+      verifyMs: Math.round(totals.verifyMs),
       ...(this.#prices.size === 0 ? {} : { paid: this.#paid() }),
       workers: workers.map(([worker, { executions, paid, results, runMs, lost }]) => ({
         worker,
@@ -143,13 +134,7 @@ export class JobCostCounter {
   }
 
   #share(worker: string): Share {
-    const share = this.#shares.get(worker) ?? {
-      executions: 0,
-      paid: 0n,
-      results: 0,
-      runMs: 0,
-      lost: new Map<string, number>()
-    }
+    const share: Share = this.#shares.get(worker) ?? { executions: 0, paid: 0n, results: 0, runMs: 0, lost: new Map() }
     this.#shares.set(worker, share)
     return share
   }

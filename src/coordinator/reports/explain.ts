@@ -132,17 +132,17 @@ function awardedViews(turn: Turn, job: Job): readonly AwardedView[] {
 
 function awardedView(turn: Turn, job: Job, award: Award, worker: WorkerView, value: number): AwardedView {
   const outcome = job.live.outcomes.get(award.worker)
+  const expectedMs =
+    job.chunks.length === 0
+      ? workMs(job)
+      : estimateOf(turn.state, job, worker, job.chunks[0]?.input.size ?? 0).expectedMs
   return {
     worker: award.worker,
     price: formatByc(award.price),
     slots: award.slots,
     leases: worker.inFlight.size,
     room: Math.max(0, leasesLeft(turn, job, award, worker)),
-    expectedMs: Math.round(
-      job.chunks.length === 0
-        ? workMs(job)
-        : estimateOf(turn.state, job, worker, job.chunks[0]?.input.size ?? 0).expectedMs
-    ),
+    expectedMs: Math.round(expectedMs),
     kappa: toHundredths(calibrationOf(turn.state, job, award.worker).kappa),
     pace: toHundredths(paceOf(turn.state, job, worker)),
     score: scoreView(costTerms(turn, job, worker, award, value)),
@@ -172,13 +172,7 @@ export function toHundredths(value: number): number {
 function numericClassObstacles(job: Job, worker: WorkerView): readonly Reason[] {
   if (job.live.avoidedClasses.has(workerClass(job, worker)))
     return [reason('NUMERIC_CLASS_DIFFERS', 'its numeric class has left a chunk of this job undecided')]
-  return comparesByClass(job)
-    ? [
-        reason(
-          'NUMERIC_CLASS_DIFFERS',
-          `too few other workers share its numeric class "${workerClass(job, worker)}", ` +
-            'so its results cannot be verified independently'
-        )
-      ]
-    : []
+  if (!comparesByClass(job)) return []
+  const few = `too few other workers share its numeric class "${workerClass(job, worker)}"`
+  return [reason('NUMERIC_CLASS_DIFFERS', `${few}, so its results cannot be verified independently`)]
 }

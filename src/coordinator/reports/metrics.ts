@@ -4,7 +4,6 @@ import { jobEnded, type JobState } from '../../model/states.ts'
 import type { CoordinatorState } from '../state.ts'
 import { paidToOthers } from '../billing/funds.ts'
 
-/** A snapshot of a coordinator's gauges. */
 export interface CoordinatorGauges {
   readonly workers: { readonly connected: number; readonly away: number; readonly slots: number }
   readonly jobs: ReadonlyMap<JobState, number>

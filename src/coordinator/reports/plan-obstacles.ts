@@ -2,6 +2,7 @@ import type { OfferView } from '../../model/machine.ts'
 import { OWNER_CODES, type Reason, type ReasonCode } from '../../model/reasons.ts'
 import { counted } from '../../model/labels.ts'
 import type { Job } from '../job-state.ts'
+import { countsOf } from '../../util/counts.ts'
 
 /** Why a job cannot be placed, with a remedy. */
 export interface PlacementFailure {
@@ -12,7 +13,7 @@ export interface PlacementFailure {
 }
 
 interface EvaluatedWorker {
-  readonly offer?: OfferView
+  readonly worker: { readonly offer?: OfferView }
   readonly why: readonly Reason[]
 }
 
@@ -22,20 +23,15 @@ export function explainPlacementFailure(
   reason: Reason,
   evaluated: readonly EvaluatedWorker[]
 ): PlacementFailure {
-  const byCode = new Map<ReasonCode, { count: number; first: Reason }>()
-  for (const { why } of evaluated) {
-    for (const code of new Set(why.map(entry => entry.code))) {
-      const first = why.find(entry => entry.code === code) as Reason
-      byCode.set(code, { count: (byCode.get(code)?.count ?? 0) + 1, first: byCode.get(code)?.first ?? first })
-    }
-  }
-  const offers = evaluated.flatMap(({ offer }) => (offer === undefined ? [] : [offer]))
+  const reasons = evaluated.flatMap(({ why }) => why)
+  const byCode = countsOf(evaluated.flatMap(({ why }) => [...new Set(why.map(({ code }) => code))]))
+  const offers = evaluated.flatMap(({ worker }) => worker.offer ?? [])
   const lacks = [...byCode]
-    .sort(([, a], [, b]) => b.count - a.count)
-    .map(([code, { count, first }]) => ({
+    .sort(([, a], [, b]) => b - a)
+    .map(([code, count]) => ({
       code,
       workers: count,
-      text: describeObstacle(job, code, count, first, offers)
+      text: describeObstacle(job, code, count, reasons.find(it => it.code === code) as Reason, offers)
     }))
   return {
     reason,
@@ -55,21 +51,20 @@ function describeObstacle(
   offers: readonly OfferView[]
 ): string {
   const best = (of: (offer: OfferView) => number): number => Math.max(0, ...offers.map(of))
-  const have = count === 1 ? 'has' : 'have'
   const who = counted(count, 'worker')
+  const lack = (what: string, needed: string | number, offered: string | number): string =>
+    `${who} ${count === 1 ? 'has' : 'have'} ${what} (need ${needed}, best offers ${offered})`
   switch (code) {
     case 'MEMORY_TOO_SMALL':
-      return (
-        `${who} ${have} too little memory (need ${gib(needs.minMemoryMiB)}, ` +
-        `best offers ${gib(best(offer => offer.memoryMiB))})`
-      )
+      return lack('too little memory', gib(needs.minMemoryMiB), gib(best(offer => offer.memoryMiB)))
     case 'CORES_TOO_FEW':
-      return `${who} ${have} too few cores (need ${needs.minCores}, best offers ${best(offer => offer.cores)})`
-    case 'DISK_TOO_SMALL':
-      return (
-        `${who} ${have} too little disk (need ${gib(needs.minDiskMiB)}, ` +
-        `best offers ${gib(best(offer => offer.diskMiB))})`
+      return lack(
+        'too few cores',
+        needs.minCores,
+        best(offer => offer.cores)
       )
+    case 'DISK_TOO_SMALL':
+      return lack('too little disk', gib(needs.minDiskMiB), gib(best(offer => offer.diskMiB)))
     default:
       return `${who}: ${first.text}`
   }

@@ -168,18 +168,7 @@ export function planOf(state: CoordinatorState, job: Job, chunks: ChunkCount, no
     refused: evaluated
       .filter(({ why }) => why.length > 0)
       .map(({ worker, why }) => ({ worker: worker.peer, reasons: why })),
-    ...(waiting === undefined
-      ? {}
-      : {
-          missing: explainPlacementFailure(
-            job,
-            waiting,
-            evaluated.map(({ worker, why }) => ({
-              ...(worker.offer === undefined ? {} : { offer: worker.offer }),
-              why
-            }))
-          )
-        })
+    ...(waiting === undefined ? {} : { missing: explainPlacementFailure(job, waiting, evaluated) })
   }
 }
 

@@ -33,12 +33,12 @@ import { viewOpenJob } from './open-job.ts'
 import { hasPlausibleResults } from '../../model/checker-config.ts'
 import { overrideWarnings } from '../job-rules.ts'
 import { DAY_MS } from '../../model/units.ts'
+import { countsOf } from '../../util/counts.ts'
 
 function engineName(choice: EngineChoice): string {
   return 'builtin' in choice ? choice.builtin : `${choice.block.manifest.name}@${choice.block.manifest.version}`
 }
 
-/** The user-facing view of a job. */
 export function viewJob(state: CoordinatorState, job: Job, now: number): JobView {
   const { record } = job
   const achieved = achievedConfidence(record)
@@ -109,7 +109,6 @@ function reuseOf({ spec: { reuse }, reused = 0, notReused }: JobRecord): Pick<Jo
   return reuse === undefined ? {} : { reuse: { job: reuse.job, ...(notReused && { chunks: reused, notReused }) } }
 }
 
-/** Warnings for the owner of a job. */
 function warningsOf(state: CoordinatorState, job: Job, now: number): Pick<JobView, 'warnings' | 'warningDetails'> {
   const { record } = job
   const { inputWarnings = [], partitionerWarnings = [], assemblerWarnings = [], destinationWarnings = [] } = record
@@ -231,9 +230,7 @@ export function viewMachines(state: CoordinatorState, now: number): readonly Mac
   // a mark can be removed only from a listed machine
   const marked = [...state.ownMachines, ...state.dismissed, ...state.vouched]
   const peers = new Set([...state.workers.keys(), ...remembered, ...state.machines.keys(), ...marked])
-  const evidence = new Map<string, number>()
-  for (const incident of state.incidents)
-    if (incident.evidence !== undefined) evidence.set(incident.worker, (evidence.get(incident.worker) ?? 0) + 1)
+  const evidence = countsOf(state.incidents.filter(it => it.evidence !== undefined).map(it => it.worker))
   return [...peers].sort().map(peer => {
     const worker = state.workers.get(peer)
     const reputation = state.reputations.get(peer) ?? newWorkerReputation(peer)

@@ -180,7 +180,6 @@ function pruneUninformative(chunk: Chunk): void {
 /** Bounds a chunk's exclusion list, since peers with fresh keys can decline it indefinitely. */
 const MAX_EXCLUDED = 256
 
-/** Bars the worker from this chunk. */
 export function exclude(chunk: Chunk, worker: string): void {
   if (!chunk.excluded.includes(worker)) chunk.excluded = [...chunk.excluded, worker].slice(-MAX_EXCLUDED)
 }

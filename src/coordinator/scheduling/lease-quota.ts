@@ -11,7 +11,6 @@ import { isOwnOrAllowlisted } from '../verification/trust.ts'
 
 /** Rate limit of unearned leases, per host and job. */
 const UNEARNED = LIMITS.unearnedLeaseRate
-/** Leases earned per accepted result. */
 export const LEASES_PER_RESULT = 4
 
 export function earnLeases({ live: { earnedLeases } }: Job, worker: string, count: number): void {

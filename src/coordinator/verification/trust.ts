@@ -30,7 +30,6 @@ export function isTrusted(state: CoordinatorState, worker: string, now: number, 
   return isOwnOrAllowlisted(state, worker) && !isStruckFor(reputationOf(state, worker), now, user)
 }
 
-/** True for own and allowlisted workers. */
 export function isOwnOrAllowlisted({ ownMachines, config }: CoordinatorState, worker: string): boolean {
   return ownMachines.has(worker) || config.trusted.has(worker)
 }

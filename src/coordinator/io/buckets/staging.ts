@@ -132,11 +132,8 @@ export class Staging {
     try {
       return await this.#retrying(signal, async ({ objects }) => {
         const key = objects.keyOf(path)
-        return {
-          ...object,
-          key,
-          version: key === object.key ? object.version : await objects.copy(object, key, signal)
-        }
+        const version = key === object.key ? object.version : await objects.copy(object, key, signal)
+        return { ...object, key, version }
       })
     } catch (error) {
       if (await this.isIntact(object, signal).catch(() => true)) throw error

@@ -32,7 +32,6 @@ export function stagedAmong({ spec, chunkCount }: JobRecord, files: readonly Fil
   return large.filter(({ path }) => !isIgnored(path))
 }
 
-/** The results of one chunk that are in the window. */
 interface Slot {
   readonly files: Map<string, WindowFile & { readonly isOnWorker?: boolean }>
   /** the hashes that each running step has used */
@@ -145,14 +144,8 @@ export class WindowResults {
       const { sha256, size, isOnWorker = false } = file
       const role = accepted.has(sha256) ? 'accepted' : equivalent.has(sha256) ? 'equivalent' : 'other'
       const isLarge = role === 'accepted' ? staged.has(sha256) : size >= MIN_SIGNED_BYTES
-      const fate = fateOf({
-        chunk: phase,
-        role,
-        isLarge,
-        isPinned: this.isPinned(index, sha256),
-        isOnWorker,
-        isDiskLow
-      })
+      const isPinned = this.isPinned(index, sha256)
+      const fate = fateOf({ chunk: phase, role, isLarge, isPinned, isOnWorker, isDiskLow })
       if (fate === 'stage') await this.#stage(file, signal)
       if (fate === 'store') await this.#store(file, signal)
       if (fate !== 'keep' && !this.isPinned(index, sha256)) leaving.push(file)
@@ -181,13 +174,10 @@ export class WindowResults {
 
   async #store(file: WindowFile, signal: AbortSignal): Promise<void> {
     const { locks, blobs } = this.#io
-    const content = locks.openStep(this.#job.record.id, blobs)
-    try {
+    await locks.withStep(this.#job.record.id, blobs, async content => {
       await content.put(lazily(file), { expect: file.sha256, signal })
       await blobs.sync()
-    } finally {
-      content.close()
-    }
+    })
   }
 
   #slotOf(chunk: number): Slot {

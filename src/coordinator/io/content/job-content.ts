@@ -144,18 +144,11 @@ export function imageBlobStore(
   }
 }
 
-/** Loose blobs examined per pass. */
 const MAX_LOOSE_PER_PASS = 10_000
 
 /** Deletes blocks that no tag or job references, a day after their upload. */
-async function deleteLooseBlocks({
-  store,
-  state,
-  clock,
-  locks,
-  blocks,
-  referencedBlocks
-}: CoordinatorIo): Promise<void> {
+async function deleteLooseBlocks(io: CoordinatorIo): Promise<void> {
+  const { store, state, clock, locks, blocks, referencedBlocks } = io
   const pending = await referencedBlocks()
   if (pending === undefined) return
   const referenced = new Set(pending)
@@ -264,18 +257,15 @@ export async function deleteRecords(
   id: string,
   signal: AbortSignal
 ): Promise<void> {
-  let writes: Write[] = []
+  const writes: Write[] = []
   for await (const [key] of records.entries(store, id)) {
     signal.throwIfAborted()
     writes.push(records.delete([id, key]))
-    if (writes.length < DELETE_BATCH) continue
-    await store.batch(writes)
-    writes = []
+    if (writes.length >= DELETE_BATCH) await store.batch(writes.splice(0))
   }
   await store.batch(writes)
 }
 
-/** Open jobs that use this blob as input. */
 export function jobsWithInput({ openJobs }: CoordinatorState, sha256: string): readonly string[] {
   return [...openJobs]
     .filter(
@@ -321,7 +311,6 @@ async function* neededBy(io: CoordinatorIo, record: JobRecord): AsyncGenerator<B
     for await (const files of RESULTS.values(io.store, record.id)) yield* files
 }
 
-/** A job's disk usage. */
 export async function jobDiskUsage(io: CoordinatorIo, record: JobRecord): Promise<number> {
   const sizes = new Map<string, number>()
   for await (const { sha256, size } of neededBy(io, record)) sizes.set(sha256, size)

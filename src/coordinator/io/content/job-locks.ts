@@ -65,6 +65,11 @@ export class JobContentLocks {
     return step
   }
 
+  async withStep<T>(jobId: string, blobs: ChunkStore, work: (content: StepContent) => Promise<T>): Promise<T> {
+    const content = this.openStep(jobId, blobs)
+    return await work(content).finally(() => content.close())
+  }
+
   /** Releases all locks of a finished job. */
   releaseJob(jobId: string): void {
     this.#noteChange()

@@ -145,13 +145,11 @@ export async function revokeContentAccess(
   retention?: Retention
 ): Promise<void> {
   const under = retention === undefined ? [id] : [id, retention]
-  let writes: Write[] = []
+  const writes: Write[] = []
   for await (const [rest, shown] of CONTENT_GRANT_LISTS.entries(io.store, under)) {
     signal.throwIfAborted()
     writes.push(...listDeletes([...under, ...rest.split('/')], shown))
-    if (writes.length < HASHES_PER_WRITE) continue
-    await io.store.batch(writes)
-    writes = []
+    if (writes.length >= HASHES_PER_WRITE) await io.store.batch(writes.splice(0))
   }
   if (writes.length > 0) await io.store.batch(writes)
 }

@@ -23,7 +23,6 @@ export function drawByHost(workers: readonly WorkerView[], chance: () => number)
 /** Assumed maximum share of colluding hosts. */
 export const COALITION = 0.3
 
-/** Number of distinct hosts among these workers. */
 export function independentAmong(workers: readonly WorkerView[]): number {
   return onePerNetwork(workers).length
 }

@@ -58,7 +58,6 @@ export function failedChecks({ unable = [] }: Chunk): number {
   return unable.filter(({ wasCheck }) => wasCheck).length
 }
 
-/** Number of failed reference runs. */
 export function referenceFailures({ self }: CoordinatorState, chunk: Chunk): number {
   return attemptsIn(chunk, 'FAILED').filter(({ worker }) => worker === self).length
 }

@@ -168,7 +168,6 @@ export function askForReveal(turn: Turn, found: AttemptContext<CommittedAttempt>
   turn.askReveal(worker, commitment.batch?.id ?? '', { commitment: commitment.hash, ...idOf(found) })
 }
 
-/** Maximum attempts per reveal request. */
 const MAX_REVEALS_PER_REQUEST = 1024
 
 /** Sends the reveal requests of this turn, one per worker and batch, bound to its commitments by their Merkle root. */

@@ -150,7 +150,6 @@ export function onRevealLost(turn: Turn, worker: string, id: AttemptId): void {
   askForReveal(turn, found)
 }
 
-/** Retry interval for reveal requests. */
 const REVEAL_RETRY_MS = 10_000
 /** Total reveal timeout. Repeated commits and reconnects trigger new requests, but do not extend it. */
 const REVEAL_TIMEOUT_MS = 60_000
