@@ -33,7 +33,6 @@ export async function sendError(error: NightshiftError, reply: FastifyReply): Pr
   await reply.status(status).send(errorBody(error, status))
 }
 
-/** Converts an HTTP framework error to a NightshiftError. */
 export function fromHttp(error: unknown): NightshiftError {
   const { statusCode, code, message, cause } = error as Partial<Error> & { statusCode?: number; code?: string }
   if (error instanceof NightshiftError) return error

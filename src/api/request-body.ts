@@ -62,7 +62,6 @@ export function addBodyParsers(server: FastifyInstance): void {
   })
 }
 
-/** Counts object keys recursively. */
 function countKeys(value: unknown): number {
   if (typeof value !== 'object' || value === null) return 0
   const parts = Object.values(value)

@@ -85,7 +85,6 @@ function halfClose(socket: Socket): void {
   socket.end().setTimeout(DRAIN_TIMEOUT_MS)
 }
 
-/** Handles a socket's idle timeout. */
 export function closeIdleSocket(socket: Socket): void {
   if (pendingResponses.get(socket)?.count === 0 && !socket.writableEnded) halfClose(socket)
   else socket.destroy()

@@ -1,7 +1,6 @@
 import { type Calendar, calendarOf, type Write } from '../model/services.ts'
 import type { Message } from '../protocol/control.ts'
 
-/** The part of a node's state that every turn needs. */
 interface NodeState {
   readonly self: string
   readonly delayed: DelayedMessages
@@ -92,7 +91,6 @@ export class DelayedMessages {
     if (message.reveal !== undefined) waiting.results++
   }
 
-  /** Number of reveals queued for a peer. */
   results(peer: string): number {
     return this.#waiting.get(peer)?.results ?? 0
   }

@@ -101,7 +101,6 @@ function balanceLines(accounts: Iterable<Account>, holds: Iterable<Hold>): reado
   return lines.sort()
 }
 
-/** Entries between checkpoints. */
 export const CHECKPOINT_ENTRIES = 10_000
 /** Idle time after which a checkpoint is due. */
 export const CHECKPOINT_IDLE_MS = 60 * 60_000

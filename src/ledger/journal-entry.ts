@@ -131,7 +131,6 @@ export function entryPositionAfter(head: EntryPosition, text: string): EntryPosi
   return digest('sha256', text.slice(0, covered) + '}') === hash ? { seq: head.seq + 1, hash } : undefined
 }
 
-/** Position of an already verified entry. */
 export function entryPositionOf(text: string): EntryPosition {
   const { seq, hash } = JSON.parse(text) as Entry
   return { seq, hash }
@@ -139,7 +138,6 @@ export function entryPositionOf(text: string): EntryPosition {
 
 export const GENESIS_HASH = '0'.repeat(64)
 
-/** An entry of the journal, by its number and hash. */
 export interface EntryPosition {
   readonly seq: number
   readonly hash: string

@@ -4,7 +4,6 @@ import { type Entry, entryPositionAfter } from './journal-entry.ts'
 import type { LedgerState } from './ledger.ts'
 import { Replay } from './stored-ledger.ts'
 
-/** Steps of `compare` before it yields. */
 const STEPS_PER_YIELD = 1000
 
 /**

@@ -17,7 +17,6 @@ import {
 /** Window of unacknowledged receipts. */
 export const MAX_UNACKED = 32
 
-/** A hold that is posted to a payee. */
 export interface PostedHold {
   readonly holdId: string
   readonly amount: bigint

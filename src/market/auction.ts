@@ -75,7 +75,6 @@ export function roundIsOver(round: Round, now: number): boolean {
   return round.waiting.size === 0 || now >= round.endsAt
 }
 
-/** The result of one bid. */
 export type BidOutcome =
   | { readonly kind: 'won' }
   /** relative to the marginal winning bid */
@@ -155,7 +154,6 @@ function sampleIndexes(count: number, fraction: () => number): readonly number[]
   return picks
 }
 
-/** Inputs of `scoreTerms`. */
 interface ScoreInput {
   /** units for one chunk */
   readonly price: number

@@ -1,4 +1,3 @@
-/** Inputs of `estimate`. */
 interface EstimateInput {
   /** the worker's open leases */
   readonly inFlight: number

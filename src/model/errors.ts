@@ -64,7 +64,6 @@ export const ERROR_CODES = [
 
 export type ErrorCode = (typeof ERROR_CODES)[number]
 
-/** Default remedy for each code. */
 const DEFAULT_REMEDY: Readonly<Record<ErrorCode, string>> = {
   NS_E_USAGE: 'correct the arguments; --help shows the usage',
   NS_E_MANIFEST_MISSING: 'name the block\'s directory, or make one with "nightshift app new"',

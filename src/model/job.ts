@@ -143,7 +143,6 @@ export interface JobWarning extends Advice {
   readonly isUrgent?: true
 }
 
-/** Counts of the checks of a job's results. */
 export interface JobChecks {
   /** closed batches of single results */
   readonly batches: number

@@ -183,7 +183,6 @@ const fields = {
   price: Type.Partial(PriceRulesSchema, closed)
 }
 
-/** All rules of a machine's owner. */
 export type OwnerRules = { [Name in keyof typeof fields]: Static<(typeof fields)[Name]> }
 
 export const PROFILES = ['desktop', 'always', 'nights'] as const

@@ -12,7 +12,6 @@ export function hasEarlierRules({ container, host }: Pick<Task, 'container' | 'h
   return (container ?? host)?.rules === EARLIER_RULES
 }
 
-/** Whether the node with this agent string knows only the earlier rules. */
 export function knowsOnlyEarlierRules(agent: string): boolean {
   const version = versionOfAgent(agent)
   return version !== undefined && isNewer('0.6.0', version)

@@ -18,7 +18,6 @@ export interface Limits {
   readonly memoryMiB: number
   /** total bytes of result files */
   readonly outputBytes: number
-  /** number of result files */
   readonly outputFiles: number
   /** bytes of stdout and stderr kept, each */
   readonly logBytes: number
@@ -42,7 +41,6 @@ export async function readContent({ content }: Pick<InputFile, 'content'>): Prom
 type InputDirectory = 'SOURCE_DIR' | 'TASK_DIR' | 'TASK_RESULTS_DIR'
 type OutputDirectory = 'CHUNKS_DIR' | 'TASK_RESULTS_DIR' | 'OUTPUT_DIR'
 
-/** Environment variables. */
 export type Variables = Readonly<Record<string, string>>
 
 /** One run of one block. */
@@ -118,7 +116,6 @@ export interface SandboxDirs {
 /** Reads what a running sandbox has used since its start. */
 export type UsageProbe = () => Promise<{ cpuMs: number; peakBytes: number; oomKilled: boolean }>
 
-/** Requirements of a task on the host platform. */
 export interface HostTask extends ToolNeeds {
   /** see run-rules.ts; default: the current rules */
   readonly rules?: '0.5'

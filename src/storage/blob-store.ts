@@ -37,7 +37,6 @@ export interface OpenBlobStore extends DurableBlobStore {
   close: () => Promise<void>
 }
 
-/** A store contained in one directory. */
 export interface DirectoryStore extends OpenBlobStore {
   /** Deletes all other blobs. Must not run concurrently with writes. */
   keepOnly: (needed: ReadonlySet<string>) => Promise<void>

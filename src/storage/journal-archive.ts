@@ -143,10 +143,7 @@ async function namesIn(dirs: ArchiveDirs): Promise<ReadonlyMap<string, readonly 
 }
 
 async function archived(dir: string): Promise<readonly string[]> {
-  const names = await readdir(dir).catch((error: unknown) => {
-    ignoreMissing(error)
-    return []
-  })
+  const names = (await readdir(dir).catch(ignoreMissing)) ?? []
   return names.filter(name => NAME.test(name)).sort()
 }
 

@@ -1,7 +1,7 @@
 import { mkdir } from 'node:fs/promises'
 import { Level } from 'level'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
-import type { Write } from '../model/services.ts'
+import type { Store, Write } from '../model/services.ts'
 
 const READ_BATCH_SIZE = 1000
 
@@ -33,15 +33,11 @@ export interface Compactable {
   compactRange: (start: string, end: string) => Promise<void>
 }
 
-interface Bounds {
-  readonly gte?: string
-  readonly lt?: string
-  readonly limit?: number
-  readonly reverse?: boolean
-}
-
 /** Iterates over a snapshot taken at call time. Batched reads are ten times faster than single ones. */
-export function entriesOf(level: Level<string, string>, bounds: Bounds): AsyncIterable<readonly [string, string]> {
+export function entriesOf(
+  level: Level<string, string>,
+  bounds: Partial<Parameters<Store['range']>[0]>
+): AsyncIterable<readonly [string, string]> {
   const iterator = level.iterator(bounds)
   return (async function* () {
     try {

@@ -122,14 +122,11 @@ export async function checkMirror(
 ): Promise<{ readonly position: Position; readonly snapshots: number; readonly damages: readonly string[] }> {
   const damages: string[] = []
   let snapshots = 0
-  for await (const {
-    position: { n },
-    signed
-  } of intactSnapshots(dir, message => damages.push(message))) {
+  for await (const { position, signed } of intactSnapshots(dir, message => damages.push(message))) {
     snapshots++
     if (isValid === undefined) continue
-    if (signed === undefined) damages.push(`the snapshot of batch ${n} is not signed`)
-    else if (!isValid(signed)) damages.push(`the snapshot of batch ${n} is not signed by this node`)
+    if (signed === undefined) damages.push(`the snapshot of batch ${position.n} is not signed`)
+    else if (!isValid(signed)) damages.push(`the snapshot of batch ${position.n} is not signed by this node`)
   }
   let position = START
   const first = (await listMirrorFiles(dir)).find(({ kind }) => kind === 'batches')

@@ -12,7 +12,6 @@ const MIN_DELETED_FRACTION = 1 / 4
 /** All keys lie between these. */
 const ALL_KEYS = ['', 'g'] as const
 
-/** Blobs small enough for a database. */
 export class SmallBlobs {
   readonly #database: Database<Uint8Array>
   readonly #dir: string

@@ -53,7 +53,6 @@ export function newCoordinatorReputation(): CoordinatorReputation {
   return { ...ZERO_COUNTS, at: 0 }
 }
 
-/** The reputation with decay applied. */
 export function decayedReputation(reputation: CoordinatorReputation, now: number): CoordinatorReputation {
   const fade = 0.5 ** (Math.max(0, now - reputation.at) / HALF_LIFE_MS)
   // unrolled: called eight times per chunk, where a loop cost 3 % of worker CPU

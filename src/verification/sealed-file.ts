@@ -90,7 +90,6 @@ export type SealedPart =
 
 type Expected = 'begin' | 'statement' | 'signature' | 'recipe' | 'lines' | 'line or end' | 'line' | 'end' | 'nothing'
 
-/** Reads a sealed file line by line. */
 export class SealedFileReader {
   #next: Expected = 'begin'
 
@@ -179,7 +178,6 @@ interface Problem {
   readonly what: string
 }
 
-/** The problems of a receipt. */
 export class Problems {
   readonly named: Problem[] = []
   count = 0

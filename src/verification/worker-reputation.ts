@@ -348,7 +348,6 @@ export type ReputationLevel = 'trusted' | 'established' | 'probation' | 'banned'
 export const BAD_SHARE = 0.2
 /** Maximum replicas of a chunk. Beyond that a reference run decides, or the chunk fails. */
 export const MAX_REPLICAS = 7
-/** Bounds of an established worker's audit rate. */
 export const MIN_AUDIT_RATE = 0.05
 export const MAX_AUDIT_RATE = 0.25
 /** Share of a job that workers on probation may have once half of the pool is established. */

@@ -93,7 +93,6 @@ export function announceCheckpoints(turn: WorkerTurn, coordinator: string): void
     if (attempt.coordinator === coordinator) announce(turn, attempt)
 }
 
-/** Whether this coordinator may fetch the blob as a checkpoint. */
 export function isCheckpointFor({ attempts }: WorkerState, coordinator: string, sha256: BlobRef['sha256']): boolean {
   return [...attempts.unfinished.values()].some(
     attempt => attempt.coordinator === coordinator && awaitingHandover(attempt)?.content.sha256 === sha256

@@ -134,7 +134,6 @@ function hasResultsOf({ attempts }: WorkerState, peer: string): boolean {
   return [...attempts.values()].some(attempt => attempt.coordinator === peer && isFinished(attempt))
 }
 
-/** Whether the reply is from the last agreed incarnation. */
 function isSameIncarnation(state: WorkerState, peer: string, { claim }: ResumeReply): boolean {
   const { agreedStart } = recordOf(state, peer)
   return (

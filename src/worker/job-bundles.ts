@@ -63,7 +63,6 @@ const SPEC_FACTOR = 3
  */
 const HOST_DISK_FRACTION = 1 / 4
 
-/** The task fields that identify its bundle. */
 type BundleTask = Pick<LeasedTask, 'coordinator' | 'member' | 'charged' | 'spec' | 'app'>
 
 function userOf({ coordinator, member = '' }: BundleTask): string {

@@ -76,7 +76,6 @@ export async function runPriceScript(
   })
 }
 
-/** Parses a script's output. */
 export function parsePriceOutput(text: string): PriceResponse {
   const value = tryParseJson(text)
   if (value === undefined)

@@ -57,7 +57,6 @@ export const MAX_QUEUED_PRICE_REQUESTS = 8
 export const PRICE_SCRIPT_RATE = LIMITS.priceScriptRate
 const MAX_TRACKED_HOSTS = 4096
 
-/** An announcement awaiting a price from the script. */
 export interface AwaitedPrice {
   readonly coordinator: string
   /** fair-share key, see `chargedFor` */

@@ -77,7 +77,6 @@ export interface WorkerState {
   config: WorkerConfig
   readonly signer: Signer
   extension?: WorkerExtension
-  /** connected coordinators */
   readonly coordinators: Map<string, CoordinatorView>
   /** the names that coordinators gave themselves when they connected */
   readonly advertisedNames: BoundedMap<string, string>
@@ -129,7 +128,6 @@ export interface WorkerState {
   draining?: 'asked' | 'stopping'
 }
 
-/** A connected coordinator. */
 export interface CoordinatorView {
   readonly peer: string
   /**
@@ -397,7 +395,6 @@ export interface AuctionView {
   readonly round: number
   /** time of the latest announcement, milliseconds */
   readonly at: number
-  /** number of announcements */
   readonly times: number
   readonly asked: { readonly chunks: number; readonly workMs: number; readonly maxPrice: string }
   /** `bid`: the outcome is not known yet */

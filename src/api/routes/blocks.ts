@@ -44,7 +44,6 @@ const Archive = Type.Object({
     })
   )
 })
-/** Timeout for storing one file of a block. */
 const STORE_MS = 600_000
 /** Maximum archive size, base64-encoded. Larger blocks are uploaded file by file and pushed to /blocks. */
 const ARCHIVE_BYTES = LIMITS.appArchiveBytes
@@ -121,7 +120,6 @@ export const PushedBlockSchema = Type.Object({
   )
 })
 
-/** Stores a block directory's files and returns the block to push. */
 export async function withFilesStored(
   content: ContentAccess,
   user: User,

@@ -210,7 +210,6 @@ const MAX_DIRECTORIES = 100_000
 /** Total path length per response. A user can hold eight unread responses in memory. */
 const MAX_PATH_CHARS = 8 * 1024 * 1024
 
-/** Builds a directory tree from a file listing. */
 function directoryTree(files: readonly RemoteFile[], name: string): DirectoryNode {
   const root: DirectoryNode = { name, path: '', directories: [], files: [] }
   const dirs = new Map([['', root]])

@@ -246,7 +246,7 @@ export function jobRoutes(server: Routes, service: Service): void {
   for (const [action, summary] of [
     ['pause', 'Let running work finish, and start nothing new'],
     ['resume', 'Continue a paused job']
-  ])
+  ] as const)
     server.post(`/jobs/:id/${action}`, about(summary, { params: ById, response: JobReply }), async request =>
       reply(request, await orders.setPaused(request.user, request.params.id, action === 'pause'))
     )

@@ -4,7 +4,6 @@ import type { User } from '../../service/records.ts'
 import type { Service } from '../../service/service.ts'
 import { about, ById, forAdmins, type Routes } from './common-schemas.ts'
 
-/** Default lifetime of a join code. */
 const JOIN_CODE_MS = 3_600_000
 
 const JoinCodeRequest = Type.Object(

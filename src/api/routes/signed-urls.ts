@@ -4,7 +4,6 @@ import type { FileRef } from '../../model/files.ts'
 import type { User } from '../../service/records.ts'
 import type { Service } from '../../service/service.ts'
 
-/** Lifetime of a signed URL. */
 const URL_TTL_MS = 48 * 3_600_000
 
 export interface Signed {

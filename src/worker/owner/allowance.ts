@@ -215,7 +215,6 @@ export type OwnerCommand =
   /** finish running tasks and take no new ones */
   | { readonly kind: 'finish' }
 
-/** The owner's rules and the resulting allowance. */
 export interface OwnerState {
   capacity: Capacity
   /** absent: no restrictions */
