@@ -33,6 +33,26 @@ const json = (modules: string, code: string, types = ''): string =>
 /** A pipe has only the status of its last program, so the first one also runs alone. */
 const piped = (first: string, filter: string): string => `${first} >/dev/null && ${first} | ${filter}`
 
+/**
+ * `f` prints a value `x` under its name `n`, then its attributes: doubles with all their digits, lists by element.
+ * The command is this text without line breaks and indentation. Manifests and receipts store it, so it must not change.
+ */
+const PRINT_RDS = `
+f=function(x,n){
+  if(is.double(x))
+    writeLines(sprintf("%s: %.16e",n,unclass(x)))
+  else if(is.list(x))
+    for(i in seq_along(unclass(x)))
+      f(.subset2(x,i),c(names(x)[i],n)[1])
+  else if(typeof(x)!="S4")
+    dput(if(isS4(x)&&is.atomic(x))\`attributes<-\`(asS4(x,F,F),NULL)else x);
+  a=attributes(x);
+  dput(list(if(is.list(x))length(unclass(x)),names(a)));
+  for(k in names(a))
+    f(a[[k]],k)
+};
+f(readRDS(commandArgs(TRUE)),"x")`
+
 // Without -a, grep stops printing at the first byte that is not text. With -l, ncdump wraps no lines by their length.
 export const THROUGH_COMMANDS = {
   hdf5: {
@@ -80,15 +100,7 @@ export const THROUGH_COMMANDS = {
   rds: {
     title: 'RDS',
     omits: 'the content of environments',
-    commands: {
-      Rscript:
-        'Rscript -e \'f=function(x,n){if(is.double(x))writeLines(sprintf("%s: %.16e",n,unclass(x)))' +
-        'else if(is.list(x))for(i in seq_along(unclass(x)))f(.subset2(x,i),c(names(x)[i],n)[1])' +
-        'else if(typeof(x)!="S4")dput(if(isS4(x)&&is.atomic(x))`attributes<-`(asS4(x,F,F),NULL)else x);' +
-        'a=attributes(x);dput(list(if(is.list(x))length(unclass(x)),names(a)));' +
-        'for(k in names(a))f(a[[k]],k)};' +
-        'f(readRDS(commandArgs(TRUE)),"x")\' {}'
-    }
+    commands: { Rscript: `Rscript -e '${PRINT_RDS.replaceAll(/\n */g, '')}' {}` }
   },
   matlab: {
     title: 'MATLAB',
