@@ -1,70 +1,5 @@
-/** Stable error codes, which people search for and scripts match. docs/codes.md explains each. */
-export const ERROR_CODES = [
-  'NS_E_USAGE',
-  'NS_E_MANIFEST_MISSING',
-  'NS_E_MANIFEST_INVALID',
-  'NS_E_BLOCK_UNKNOWN',
-  'NS_E_BLOCK_INACTIVE',
-  'NS_E_BLOCK_INVALID',
-  'NS_E_BLOCK_EXISTS',
-  'NS_E_TEMPLATE_INVALID',
-  'NS_E_PARAMS_INVALID',
-  'NS_E_INPUT_UNREADABLE',
-  'NS_E_OUTPUT_UNWRITABLE',
-  'NS_E_NO_CHUNKS',
-  'NS_E_CHUNK_HOLE',
-  'NS_E_CHUNK_NAME',
-  'NS_E_NOT_DETERMINISTIC',
-  'NS_E_RESULT_WRONG',
-  'NS_E_ENGINE_FAILED',
-  'NS_E_APP_FAILED',
-  'NS_E_CHUNK_FAILED',
-  'NS_E_CHUNK_CONFLICT',
-  'NS_E_JOB_UNKNOWN',
-  'NS_E_JOB_STATE',
-  'NS_E_JOB_TIMEOUT',
-  'NS_E_ABORTED',
-  'NS_E_NOT_PLACED',
-  'NS_E_FUNDS',
-  'NS_E_LEDGER',
-  'NS_E_RECEIPT',
-  'NS_E_BEHIND',
-  'NS_E_SUPERSEDED',
-  'NS_E_QUARANTINED',
-  'NS_E_DATA_LOCKED',
-  'NS_E_DATA_CORRUPT',
-  'NS_E_DATA_TOO_NEW',
-  'NS_E_DISK',
-  'NS_E_NO_COORDINATOR',
-  'NS_E_NO_WORKER',
-  'NS_E_UNAUTHORIZED',
-  'NS_E_FORBIDDEN',
-  'NS_E_USER_UNKNOWN',
-  'NS_E_KEY_UNKNOWN',
-  'NS_E_SECRET',
-  'NS_E_COUPON',
-  'NS_E_PLATFORM',
-  'NS_E_PACKAGES',
-  'NS_E_ISOLATION',
-  'NS_E_BLOB_MISSING',
-  'NS_E_BLOB_CORRUPT',
-  'NS_E_PATH_UNSAFE',
-  'NS_E_TOO_LARGE',
-  'NS_E_TOO_OFTEN',
-  'NS_E_PROTOCOL',
-  'NS_E_UNREACHABLE',
-  'NS_E_IMAGE',
-  'NS_E_CLUSTER',
-  'NS_E_POOL',
-  'NS_E_JOIN',
-  'NS_E_INVITATION',
-  'NS_E_CONFIG',
-  'NS_E_INTERNAL'
-] as const
-
-export type ErrorCode = (typeof ERROR_CODES)[number]
-
-const DEFAULT_REMEDY: Readonly<Record<ErrorCode, string>> = {
+/** Stable error codes, which people search for and scripts match, and their default remedies. See docs/codes.md. */
+const DEFAULT_REMEDY = {
   NS_E_USAGE: 'correct the arguments; --help shows the usage',
   NS_E_MANIFEST_MISSING: 'name the block\'s directory, or make one with "nightshift app new"',
   NS_E_MANIFEST_INVALID: 'correct manifest.json; "nightshift app validate" checks it without running it',
@@ -106,10 +41,10 @@ const DEFAULT_REMEDY: Readonly<Record<ErrorCode, string>> = {
   NS_E_FORBIDDEN: 'ask an administrator of this coordinator',
   NS_E_USER_UNKNOWN: '"nightshift user list" shows all users',
   NS_E_KEY_UNKNOWN: '"nightshift key list" shows all keys',
-  NS_E_COUPON: 'check the code, or ask its issuer for another',
   NS_E_SECRET: 'store it with "nightshift secret set"; "nightshift secret list" shows the stored secrets',
-  NS_E_PACKAGES: 'use packages with wheels for WebAssembly, an image that has them, or the Python of your own machines',
+  NS_E_COUPON: 'check the code, or ask its issuer for another',
   NS_E_PLATFORM: '"nightshift doctor" shows what this machine can run, and what is missing',
+  NS_E_PACKAGES: 'use packages with wheels for WebAssembly, an image that has them, or the Python of your own machines',
   NS_E_ISOLATION: 'install the package "bubblewrap"',
   NS_E_BLOB_MISSING: 'upload or request it again',
   NS_E_BLOB_CORRUPT: 'fetch it again, or from another peer',
@@ -119,13 +54,16 @@ const DEFAULT_REMEDY: Readonly<Record<ErrorCode, string>> = {
   NS_E_PROTOCOL: 'check that both peers run the same version of the software',
   NS_E_UNREACHABLE: 'check the address and the connection, then try again',
   NS_E_IMAGE: "check the image's name and tag, or the file it comes from",
-  NS_E_POOL: 'correct the options, and run this in a shell where sbatch works, such as on a login node',
   NS_E_CLUSTER: 'see "nightshift status", and the logs of its nodes in its directory',
+  NS_E_POOL: 'correct the options, and run this in a shell where sbatch works, such as on a login node',
   NS_E_JOIN: 'ask for another code on the machine that you want to join: "nightshift join --new" prints it there',
   NS_E_INVITATION: "ask the coordinator's operator for a new invitation",
   NS_E_CONFIG: 'change the setting named in the message',
   NS_E_INTERNAL: "this is a defect: report it with the node's log, and with the cause that NIGHTSHIFT_DEBUG=1 prints"
 }
+
+export type ErrorCode = keyof typeof DEFAULT_REMEDY
+export const ERROR_CODES = Object.keys(DEFAULT_REMEDY) as readonly ErrorCode[]
 
 /** A user-facing error: `message` says what happened and why, `remedy` what to do. */
 export class NightshiftError extends Error {
