@@ -33,7 +33,6 @@ import type { SecureContextOptions, Server as TlsServer } from 'node:tls'
 const BODY_BYTES = LIMITS.bodyBytes
 /** Body limit for streaming routes: a user may have hundreds open, each retaining its body. */
 export const SHORT_BODY_BYTES = 16 * 1024
-const ANONYMOUS_BODY_BYTES = LIMITS.anonymousBodyBytes
 const HEADERS_MS = 10_000
 const HTTP_OPTIONS = {
   headersTimeout: HEADERS_MS,
@@ -108,7 +107,7 @@ export const listenAtHost = async (server: FastifyInstance, host: string, port: 
 /** Creates a server with request limits and uniform errors. It has no routes and is not listening. */
 export function createServer(role: Role, log: Logger, { tls, proxy }: RemoteAccess = {}): FastifyInstance {
   const server = fastify({
-    bodyLimit: ANONYMOUS_BODY_BYTES,
+    bodyLimit: LIMITS.anonymousBodyBytes,
     forceCloseConnections: true,
     http: HTTP_OPTIONS,
     // Route schemas limit ids to 256 characters, each up to two UTF-16 code units.

@@ -11,27 +11,18 @@ import type { Reason } from '../model/reasons.ts'
 import type { ObstacleCounts } from '../model/reuse.ts'
 import type { BlobRef } from '../model/services.ts'
 import type { AttemptId, FailureClass, Usage } from '../model/task.ts'
-import type { Message } from '../protocol/control.ts'
 import type { ReplacementApp } from './job-app.ts'
 import type { Chunk, JobRecord } from './job-state.ts'
 import type { Turn } from './turn.ts'
 import type { Comparison } from '../model/comparison.ts'
 import type { CoverageKind } from '../model/coverage.ts'
 import type { FeedEntry } from './tables.ts'
+import type { NodeEvent } from '../kernel/turn.ts'
 
 /** All inputs of the coordinator core. */
 export type CoordinatorEvent =
   | { readonly kind: 'start' }
-  | { readonly kind: 'tick' }
-  | {
-      readonly kind: 'peer-up'
-      readonly peer: string
-      readonly role: string
-      readonly network?: string | undefined
-      readonly agent?: string
-    }
-  | { readonly kind: 'peer-down'; readonly peer: string }
-  | { readonly kind: 'message'; readonly peer: string; readonly message: Message }
+  | NodeEvent
   /** a revealed result's content is in transit; `message` or `reveal-lost` follows */
   | { readonly kind: 'reveal-coming'; readonly peer: string; readonly attempt: AttemptId }
   /** the transfer failed, which cannot be attributed to the worker */

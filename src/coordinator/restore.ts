@@ -76,12 +76,8 @@ export async function loadCoordinator(
   config: CoordinatorConfig,
   now: number
 ): Promise<CoordinatorState> {
-  const state = freshState(
-    boot,
-    ((await INCARNATION.get(store)) ?? 0) + 1,
-    config,
-    await loadLedger(store, boot.signer)
-  )
+  const incarnation = ((await INCARNATION.get(store)) ?? 0) + 1
+  const state = freshState(boot, incarnation, config, await loadLedger(store, boot.signer))
   await loadChannels(store, state)
   if ((await HAS_ADOPTED.get(store)) === true) state.adoptsUpTo = state.ledger.head.seq
   await loadRecords(store, state, now)
@@ -292,21 +288,17 @@ export function continueJob(turn: Turn, job: Job): void {
   switch (job.record.state) {
     case 'SUBMITTED':
       if (job.record.isWaiting !== true) turn.effect({ kind: 'fetch-input', jobId: job.record.id })
-      break
+      return
     case 'PARTITIONING':
-      restartPartition(turn, job)
-      break
+      return restartPartition(turn, job)
     case 'COMPLETED':
     case 'FAILED':
     case 'CANCELLED':
-      requestJobReceipt(turn, job)
-      break
+      return requestJobReceipt(turn, job)
     case 'ASSEMBLING':
-      turn.effect({ kind: 'assemble', jobId: job.record.id })
-      break
+      return turn.effect({ kind: 'assemble', jobId: job.record.id })
     case 'DELIVERING':
-      turn.effect({ kind: 'deliver', jobId: job.record.id })
-      break
+      return turn.effect({ kind: 'deliver', jobId: job.record.id })
     case 'RUNNING':
     case 'STALLED':
       learnFromEarlierJobs(turn.state, job)
@@ -314,7 +306,7 @@ export function continueJob(turn: Turn, job: Job): void {
       restoreBatches(job)
       continueIngest(turn, job)
       for (const chunk of chunksAt(job, job.active)) continueChunk(turn, job, chunk)
-      break
+      return
     default:
   }
 }

@@ -229,12 +229,8 @@ export const INCIDENTS = stored('incident').collection<Incident>()
 export const BLOCKS = stored('block').collection<Block>()
 /** Blocks that only members have pushed, by hash. */
 export const GUEST_BLOCKS = stored('guest-block').collection<true>()
-interface Registration {
-  readonly hash: string
-  readonly active: boolean
-}
 /** by tag, as `name@major.minor` */
-export const TAGS = stored('tag').collection<Registration>()
+export const TAGS = stored('tag').collection<{ readonly hash: string; readonly active: boolean }>()
 
 interface StoredChannel {
   readonly seq: number

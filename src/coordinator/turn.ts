@@ -8,6 +8,7 @@ import type { CoordinatorEffect } from './effects.ts'
 import { type Chunk, compactChunk, type Job } from './job-state.ts'
 import type { CoordinatorState, Incident } from './state.ts'
 import { CHUNKS, INCIDENTS, JOBS, LONG_LISTS, longListOf, REMOVED, REPUTATIONS } from './tables.ts'
+import type { AttemptId } from '../model/task.ts'
 
 const PEER = peerAccount('')
 /** Only the latest incidents are kept, since peers with fresh keys can cause any number. */
@@ -19,10 +20,7 @@ const MAX_REPUTATIONS = 20_000
 const HARD_MAX_REPUTATIONS = 40_000
 const EVICTION_BATCH = 1000
 
-interface RevealItem {
-  readonly jobId: string
-  readonly chunk: number
-  readonly epoch: number
+interface RevealItem extends AttemptId {
   readonly commitment: string
 }
 /** `drawFollows`: the items are a whole batch, whose audit draw is revealed to the worker later. */

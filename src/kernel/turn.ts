@@ -6,6 +6,20 @@ interface NodeState {
   readonly delayed: DelayedMessages
 }
 
+/** The inputs that both cores have. */
+export type NodeEvent =
+  | { readonly kind: 'tick' }
+  | {
+      readonly kind: 'peer-up'
+      readonly peer: string
+      readonly role: string
+      /** an untrusted peer's host network, if known */
+      readonly network?: string
+      readonly agent?: string
+    }
+  | { readonly kind: 'peer-down'; readonly peer: string }
+  | { readonly kind: 'message'; readonly peer: string; readonly message: Message }
+
 /** A line for the node's log. */
 export interface LogNote {
   readonly kind: 'note'

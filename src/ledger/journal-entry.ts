@@ -1,4 +1,5 @@
 import { hash as digest } from 'node:crypto'
+import type { Hold } from './accounts.ts'
 
 /** The subject of a transfer. */
 interface TransferRef {
@@ -12,24 +13,12 @@ interface TransferRef {
  * `direct` moves money at once, `hold` reserves it, `reduce` releases a part of a
  * hold, `post` completes it, and `void` cancels it.
  */
-export type Transfer =
-  | {
-      readonly kind: 'direct'
-      readonly debit: string
-      readonly credit: string
-      readonly amount: bigint
-      readonly ref: TransferRef
-    }
-  | {
-      readonly kind: 'hold'
-      readonly holdId: string
-      readonly debit: string
-      readonly credit: string
-      readonly amount: bigint
-      readonly ref: TransferRef
-    }
-  | { readonly kind: 'reduce'; readonly holdId: string; readonly amount: bigint; readonly ref: TransferRef }
-  | { readonly kind: 'post' | 'void'; readonly holdId: string; readonly ref: TransferRef }
+export type Transfer = { readonly ref: TransferRef } & (
+  | ({ readonly kind: 'direct' } & Omit<Hold, 'id'>)
+  | ({ readonly kind: 'hold'; readonly holdId: string } & Omit<Hold, 'id'>)
+  | { readonly kind: 'reduce'; readonly holdId: string; readonly amount: bigint }
+  | { readonly kind: 'post' | 'void'; readonly holdId: string }
+)
 
 /** An atomic group of transfers. */
 export interface Booking {
@@ -51,14 +40,9 @@ export interface EntryTransfer {
 }
 
 /** One line of the journal. Its hash covers that of the line before. */
-export interface Entry {
-  readonly seq: number
+export interface Entry extends EntryPosition, Omit<Booking, 'transfers'> {
   readonly prevHash: string
-  readonly at: number
-  readonly incarnation: number
-  readonly key: string
   readonly transfers: readonly EntryTransfer[]
-  readonly hash: string
 }
 
 const HASH = ',"hash":"'

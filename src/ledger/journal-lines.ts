@@ -6,10 +6,6 @@ import type { Entry, EntryPosition } from './journal-entry.ts'
 import { EMPTY_LEDGER, LEDGER_KEYS, type LedgerState } from './ledger.ts'
 import { entryTexts, type LedgerSource, newestStored, under } from './stored-ledger.ts'
 
-function checkpointLine(checkpoint: Checkpoint): string {
-  return JSON.stringify({ checkpoint })
-}
-
 type Archive = Pick<JournalArchive, 'pieces'>
 
 const ENTRY = /^\{"seq":(\d{1,16}),/
@@ -75,7 +71,7 @@ export async function* databaseLines(store: LedgerSource, from: number): AsyncGe
   const checkpoints = new Map<number, string>()
   for await (const [, text] of under(store, LEDGER_KEYS.checkpoint)) {
     const checkpoint = JSON.parse(text) as Checkpoint
-    checkpoints.set(checkpoint.seq, checkpointLine(checkpoint))
+    checkpoints.set(checkpoint.seq, JSON.stringify({ checkpoint }))
   }
   for await (const text of entryTexts(store, from)) {
     yield text

@@ -1,7 +1,16 @@
 import { LazyWrite } from '../kernel/collection.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { type Signer, sortable, type Write } from '../model/services.ts'
-import { type Account, available, emptyAccount, encodeAccount, type Hold, isUnused, MINT } from './accounts.ts'
+import {
+  type Account,
+  available,
+  emptyAccount,
+  encodeAccount,
+  type Hold,
+  isUnused,
+  type LedgerBalances,
+  MINT
+} from './accounts.ts'
 import { type Checkpoint, signCheckpoint } from './checkpoint.ts'
 import {
   chain,
@@ -24,9 +33,7 @@ export const LEDGER_KEYS = {
   pruned: 'ledger/pruned'
 } as const
 
-export interface LedgerState {
-  readonly accounts: ReadonlyMap<string, Account>
-  readonly holds: ReadonlyMap<string, Hold>
+export interface LedgerState extends LedgerBalances {
   readonly head: EntryPosition
   /**
    * Idempotency keys of bookings with direct transfers, mapped to their entries; holds are deduplicated by ID. Pruning
@@ -105,7 +112,7 @@ export class Ledger {
   }
 
   /** accounts and holds; changes with every command */
-  get view(): Pick<LedgerState, 'accounts' | 'holds'> {
+  get view(): LedgerBalances {
     return { accounts: this.#accounts, holds: this.#holds }
   }
 

@@ -22,17 +22,20 @@ export interface PostedHold {
   readonly amount: bigint
 }
 
-/**
- * The payer's side of a channel. `cumulative` is the sum of its receipts. Together
- * with `owed` it is everything that the ledger has posted to the payee.
- */
-export interface PayerChannel {
+interface Channel {
   readonly payer: string
   readonly payee: string
   /** of the last receipt */
   readonly seq: number
   readonly cumulative: bigint
   readonly hash: string
+}
+
+/**
+ * The payer's side of a channel. `cumulative` is the sum of its receipts. Together
+ * with `owed` it is everything that the ledger has posted to the payee.
+ */
+export interface PayerChannel extends Channel {
   /** the last receipt that the payee acknowledged, with its countersignature in hex */
   readonly acked?: { readonly receipt: SignedReceipt; readonly signature: string }
   /** oldest first; sent again after every reconnect */
@@ -123,12 +126,7 @@ function wrong(why: string): NightshiftError {
 const KEPT_RECEIPTS = 16
 
 /** The payee's side of a channel. The highest receipt says how much it is owed in all. */
-export interface PayeeChannel {
-  readonly payer: string
-  readonly payee: string
-  readonly seq: number
-  readonly cumulative: bigint
-  readonly hash: string
+export interface PayeeChannel extends Channel {
   /** oldest first */
   readonly kept: readonly SignedReceipt[]
 }
@@ -171,15 +169,6 @@ export function takeReceipt(
   if (receipt.seq > channel.seq + 1)
     return refused('GAP', `it has number ${receipt.seq}, receipt ${channel.seq + 1} comes next`)
   if (receipt.prevHash !== channel.hash) return refused('GAP', `it does not continue receipt ${channel.seq}`)
-  return checkSum(channel, signed, priceOf)
-}
-
-function checkSum(
-  channel: PayeeChannel,
-  signed: SignedReceipt,
-  priceOf: (holdId: string) => bigint | undefined
-): ReceiptOutcome {
-  const { receipt } = signed
   const prices = receipt.covers.map(priceOf)
   const known = prices.reduce<bigint>((sum, price) => sum + (price ?? 0n), 0n)
   const amount = receipt.cumulative - channel.cumulative

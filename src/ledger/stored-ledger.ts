@@ -184,14 +184,8 @@ export function sourceOf(values: ReadonlyMap<string, string>): LedgerSource {
 }
 
 /** The result of replaying a journal. */
-export interface Replayed {
+export interface Replayed extends Pick<LedgerState, 'head' | 'accounts' | 'holds' | 'keys' | 'lastAt'> {
   readonly entries: number
-  readonly head: EntryPosition
-  readonly accounts: ReadonlyMap<string, Account>
-  readonly holds: ReadonlyMap<string, Hold>
-  readonly keys: ReadonlyMap<string, number>
-  /** time of the last entry */
-  readonly lastAt: number
   readonly totals: LedgerTotals
 }
 
@@ -212,7 +206,7 @@ export class Replay {
   }
 
   /** after the last entry; changes with the next one */
-  get balances(): Pick<LedgerState, 'accounts' | 'holds'> {
+  get balances(): LedgerBalances {
     return this.#ledger.view
   }
 
@@ -250,15 +244,8 @@ export class Replay {
   /** @throws NS_E_LEDGER when the ledger does not balance */
   result(): Replayed {
     const { accounts, holds, keys, head, lastAt } = this.#ledger.snapshot()
-    return {
-      entries: this.#entries,
-      head,
-      lastAt,
-      accounts,
-      holds,
-      keys,
-      totals: checkBalances(accounts.values(), holds.values())
-    }
+    const totals = checkBalances(accounts.values(), holds.values())
+    return { entries: this.#entries, head, lastAt, accounts, holds, keys, totals }
   }
 
   /** @returns whether the entry has the hash that it should have */

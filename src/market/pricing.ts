@@ -1,7 +1,8 @@
 import { tariff } from '../model/bytechip.ts'
 import { isCompoundSelector, memoryGibOf, pickGpus } from '../model/gpu-selection.ts'
 import type { OfferView, RequirementsView, Isolation } from '../model/machine.ts'
-import { type Reason, reason } from '../model/reasons.ts'
+import { type Reason, reason, type ReasonCode } from '../model/reasons.ts'
+import type { PriceRules } from '../model/owner-rules.ts'
 
 /** A chunk is priced for at least one core and one GiB. */
 const MIN_CORES = 1
@@ -55,11 +56,7 @@ export function unpaidFor({ price, mostMs }: AgreedPay, ranMs: number): bigint {
 }
 
 /** Owner's tariffs: ByteChips for an hour of one core, of one GiB of memory, and of one GPU. */
-interface Tariffs {
-  readonly core: number
-  readonly gib: number
-  readonly gpu: number
-}
+type Tariffs = Pick<PriceRules, 'core' | 'gib' | 'gpu'>
 
 /** One ByteChip per hour in units per millisecond. */
 const UNITS_PER_MS = 1000
@@ -139,48 +136,38 @@ function gpuMismatch({ gpus: selectors, gpuCount }: RequirementsView, offer: Off
 /** Every reason why a machine does not fit; empty when it fits. */
 export function mismatches(needs: RequirementsView, offer: OfferedMachine): readonly Reason[] {
   const reasons: Reason[] = []
+  const add = (code: ReasonCode, text: string): number => reasons.push(reason(code, text))
   if (!offer.platforms.includes(needs.platform)) {
     const offered = listed(offer.platforms) || 'none'
     const cause = needs.platform === 'docker' ? because(offer.whyNoContainers) : ''
-    reasons.push(reason('PLATFORM_MISSING', `needs platform ${needs.platform}, offers ${offered}${cause}`))
+    add('PLATFORM_MISSING', `needs platform ${needs.platform}, offers ${offered}${cause}`)
   }
   // a fractional core satisfies a one-core requirement; the advertised speed reflects it
   if (Math.max(1, offer.cores) < needs.minCores)
-    reasons.push(reason('CORES_TOO_FEW', `needs ${needs.minCores} cores, offers ${offer.cores}`))
-  if (offer.memoryMiB < needs.minMemoryMiB) {
-    reasons.push(reason('MEMORY_TOO_SMALL', `needs ${needs.minMemoryMiB} MiB of memory, offers ${offer.memoryMiB} MiB`))
-  }
+    add('CORES_TOO_FEW', `needs ${needs.minCores} cores, offers ${offer.cores}`)
+  if (offer.memoryMiB < needs.minMemoryMiB)
+    add('MEMORY_TOO_SMALL', `needs ${needs.minMemoryMiB} MiB of memory, offers ${offer.memoryMiB} MiB`)
   if (offer.diskMiB < needs.minDiskMiB)
-    reasons.push(reason('DISK_TOO_SMALL', `needs ${needs.minDiskMiB} MiB of disk, offers ${offer.diskMiB} MiB`))
+    add('DISK_TOO_SMALL', `needs ${needs.minDiskMiB} MiB of disk, offers ${offer.diskMiB} MiB`)
   const gpuProblem = gpuMismatch(needs, offer)
-  if (gpuProblem !== undefined) reasons.push(reason('GPU_MISSING', gpuProblem + because(offer.whyNoGpus)))
+  if (gpuProblem !== undefined) add('GPU_MISSING', gpuProblem + because(offer.whyNoGpus))
   const isolation = isolationOf(needs.platform, offer)
-  if (STRENGTH[isolation] < STRENGTH[needs.isolation]) {
-    reasons.push(reason('ISOLATION_TOO_WEAK', `needs isolation ${needs.isolation} or better, offers ${isolation}`))
-  }
+  if (STRENGTH[isolation] < STRENGTH[needs.isolation])
+    add('ISOLATION_TOO_WEAK', `needs isolation ${needs.isolation} or better, offers ${isolation}`)
   // the machine owner's apps may use its network
   const allowsEgress = needs.platform === 'host' || (needs.platform === 'docker' && offer.egress)
   if (needs.network !== 'none' && !allowsEgress) {
-    reasons.push(
-      reason(
-        'NETWORK_REFUSED',
-        `asks for network ${needs.network}, ` +
-          `${needs.platform === 'docker' ? 'this machine gives' : `${needs.platform} gives`} none`
-      )
-    )
+    const refuser = needs.platform === 'docker' ? 'this machine' : needs.platform
+    add('NETWORK_REFUSED', `asks for network ${needs.network}, ${refuser} gives none`)
   }
   const archs = [needs.arch, ...(needs.variantArchs ?? [])]
   if (needs.arch !== '' && !archs.includes(offer.arch))
-    reasons.push(reason('ARCH_MISMATCH', `its image is for ${archs.join(' and ')}, this machine offers ${offer.arch}`))
+    add('ARCH_MISMATCH', `its image is for ${archs.join(' and ')}, this machine offers ${offer.arch}`)
   else if (archs.length > 1 && offer.picksVariant !== true)
-    reasons.push(reason('ARCH_MISMATCH', 'its image has several architectures, which needs a newer Nightshift here'))
+    add('ARCH_MISMATCH', 'its image has several architectures, which needs a newer Nightshift here')
   if (needs.runtime !== '' && !offer.runtimes.includes(needs.runtime)) {
-    reasons.push(
-      reason(
-        'RUNTIME_MISSING',
-        `needs the container runtime ${needs.runtime}, offers ${listed(offer.runtimes) || 'none by name'}`
-      )
-    )
+    const offered = listed(offer.runtimes) || 'none by name'
+    add('RUNTIME_MISSING', `needs the container runtime ${needs.runtime}, offers ${offered}`)
   }
   return reasons
 }

@@ -154,6 +154,13 @@ export function countImpliedDirs(paths: readonly string[]): number {
   return count
 }
 
+/** Reads content whose size the caller has bounded. */
+export async function allBytes(data: AsyncIterable<Uint8Array>): Promise<Buffer> {
+  const parts: Uint8Array[] = []
+  for await (const part of data) parts.push(part)
+  return Buffer.concat(parts)
+}
+
 export function totalSize(files: readonly { readonly size: number }[]): number {
   return files.reduce((sum, { size }) => sum + size, 0)
 }

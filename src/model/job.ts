@@ -1,5 +1,5 @@
 import { type Static, Type } from '@sinclair/typebox'
-import { type Block, type DataLocation, DataLocationSchema, JobParams } from './block.ts'
+import { type Block, type BlockKind, type DataLocation, DataLocationSchema, JobParams } from './block.ts'
 import { closed, type FileRef, FileRefSchema } from './files.ts'
 import { LIMITS } from './limits.ts'
 import type { Image } from './machine.ts'
@@ -102,11 +102,7 @@ export interface JobSpec {
   readonly app: Block
   readonly partitioner: EngineChoice
   readonly assembler: EngineChoice
-  readonly params: {
-    readonly partitioner: Readonly<Record<string, unknown>>
-    readonly app: Readonly<Record<string, unknown>>
-    readonly assembler: Readonly<Record<string, unknown>>
-  }
+  readonly params: Readonly<Record<BlockKind, Readonly<Record<string, unknown>>>>
   /** the input. Files of `dataSource` or `inputFrom` are added here when they have been fetched */
   readonly source: readonly FileRef[]
   readonly dataSource?: DataLocation

@@ -54,7 +54,8 @@ function matches(pattern: string, reference: string): boolean {
 }
 
 export const WEEKDAYS = ['monday', 'tuesday', 'wednesday', 'thursday', 'friday', 'saturday', 'sunday'] as const
-type Weekday = (typeof WEEKDAYS)[number]
+const everyDay = <T>(make: () => T) =>
+  Object.fromEntries(WEEKDAYS.map(day => [day, make()])) as Record<(typeof WEEKDAYS)[number], T>
 
 const closed = { additionalProperties: false }
 const Percent = Type.Number({ minimum: 1, maximum: 100 })
@@ -130,18 +131,7 @@ const fields = {
     Type.Object(
       {
         timeZone: Type.String({ minLength: 1, maxLength: 64 }),
-        hours: Type.Partial(
-          Type.Object({
-            monday: Hours,
-            tuesday: Hours,
-            wednesday: Hours,
-            thursday: Hours,
-            friday: Hours,
-            saturday: Hours,
-            sunday: Hours
-          }),
-          closed
-        )
+        hours: Type.Partial(Type.Object(everyDay(() => Hours)), closed)
       },
       closed
     )
@@ -213,8 +203,6 @@ export type OwnerSettings = { readonly profile?: OwnerProfile } & Partial<Omit<O
   }
 
 const EVERYTHING: Static<typeof Lists> = { allow: [], deny: [] }
-const EVERY_DAY = (hours: readonly string[]): Record<Weekday, string[]> =>
-  Object.fromEntries(WEEKDAYS.map(day => [day, [...hours]])) as Record<Weekday, string[]>
 
 const DESKTOP: OwnerRules = {
   inUse: { cpu: 50, memory: 50 },
@@ -256,7 +244,7 @@ export const PROFILE_RULES: Readonly<Record<OwnerProfile, OwnerRules>> = {
     gpu: 'always',
     nice: 5
   },
-  nights: { ...DESKTOP, whenInUse: 'pause', schedule: { timeZone: 'local', hours: EVERY_DAY(['22:00-06:00']) } }
+  nights: { ...DESKTOP, whenInUse: 'pause', schedule: { timeZone: 'local', hours: everyDay(() => ['22:00-06:00']) } }
 }
 
 export type PriceRules = Static<typeof PriceRulesSchema>

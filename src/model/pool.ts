@@ -1,5 +1,5 @@
 import { type Static, Type } from '@sinclair/typebox'
-import { closed, Count } from './files.ts'
+import { Choice, closed, Count } from './files.ts'
 import { LIMITS } from './limits.ts'
 import { DAY_MS } from './units.ts'
 
@@ -39,12 +39,7 @@ export type WorkerSize = Static<typeof WorkerSizeSchema>
 /** One Slurm job, which runs one worker. */
 const AllocationSchema = Type.Object({
   id: Type.String({ pattern: '^[0-9]+$' }),
-  state: Type.Union([
-    Type.Literal('queued'),
-    Type.Literal('starting'),
-    Type.Literal('connected'),
-    Type.Literal('left')
-  ]),
+  state: Choice(['queued', 'starting', 'connected', 'left']),
   /** when it entered this state */
   since: Type.Number(),
   /** why Slurm keeps it queued */
@@ -58,7 +53,7 @@ export type PoolAllocation = Static<typeof AllocationSchema>
 
 /** The part of an allocator that survives a restart. */
 export const AllocatorStateSchema = Type.Object({
-  status: Type.Union([Type.Literal('active'), Type.Literal('paused'), Type.Literal('removing')]),
+  status: Choice(['active', 'paused', 'removing']),
   allocations: Type.Array(AllocationSchema),
   /** until then a submission without a known outcome may still appear in the queue */
   inDoubtUntil: Type.Optional(Type.Number()),

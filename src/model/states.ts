@@ -74,12 +74,7 @@ export type AttemptState =
   | 'REVEALED'
   | 'VERIFIED'
   | 'SETTLED'
-  | 'DECLINED'
-  | 'EXPIRED'
-  | 'FAILED'
-  | 'REJECTED'
-  | 'RECALLED'
-  | 'REVOKED'
+  | (typeof LOST)[number]
 
 const LOST = ['DECLINED', 'EXPIRED', 'FAILED', 'REJECTED', 'RECALLED', 'REVOKED'] as const
 

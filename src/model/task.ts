@@ -125,19 +125,13 @@ export interface HostTask extends ToolNeeds {
   readonly cores?: number
 }
 
-export interface ContainerTask {
-  /** see run-rules.ts; default: the current rules */
-  readonly rules?: '0.5'
+export interface ContainerTask extends Pick<HostTask, 'rules' | 'network' | 'cores'> {
   readonly image: Image
-  readonly network: Network
   /** the owner's app, with unrestricted network access; set only by the worker */
   readonly isOwn?: boolean
   /** name of an OCI runtime, e.g. `runsc`; default: that of the engine */
   readonly runtime?: string
-  /** models, one device each, or a number of devices */
-  readonly gpus: readonly string[] | number
-  /** default: the share of one slot */
-  readonly cores?: number
+  readonly gpus: GpuRequest
 }
 
 export type LogStream = 'stdout' | 'stderr'

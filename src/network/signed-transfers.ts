@@ -6,8 +6,8 @@ import { Limiter } from '../util/limits/limiter.ts'
 import type { Logger } from '../util/logger.ts'
 import { connectionTo } from './blob-client.ts'
 import { sendJsonRequest, serveJsonRequests } from './json-request.ts'
+import { Sha256 } from '../model/files.ts'
 
-const Sha256 = Type.String({ pattern: '^[0-9a-f]{64}$' })
 const Header = Type.Optional(Type.String({ maxLength: 1024, pattern: '^[ -~]*$' }))
 
 const GrantSchema = Type.Object({

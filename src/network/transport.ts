@@ -205,7 +205,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
       ratesOf: peer => limitsOf(peer).rates,
       decodePermitsOf: peer => limitsOf(peer).turns,
       backlogs: new Backlogs(),
-      countFrame: () => void frames++
+      countFrame: () => frames++
     },
     bans,
     random,

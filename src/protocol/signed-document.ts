@@ -4,6 +4,7 @@ import { sha256Hex } from '#crypto'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { Signer } from '../model/services.ts'
 import { format1Alternative, format1Text } from './format-1-signatures.ts'
+import { orUndefined } from '../util/fallible.ts'
 
 /** Signed along with the content for domain separation. */
 type DocumentKind =
@@ -44,12 +45,8 @@ export function isSignedBy(
   signature: string,
   signer: Pick<Signer, 'verify'>
 ): boolean {
-  let signed: Buffer
-  try {
-    signed = signedBytes(kind, content)
-  } catch {
-    return false
-  }
+  const signed = orUndefined(() => signedBytes(kind, content))
+  if (signed === undefined) return false
   const bytes = Buffer.from(signature, 'hex')
   if (signer.verify(peer, signed, bytes)) return true
   const alternative = format1Alternative(kind, content)

@@ -2,6 +2,7 @@ import { peerIdFromString } from '@libp2p/peer-id'
 import { ed25519Signer, ed25519Verifier } from '#crypto'
 import type { Signer } from '../model/services.ts'
 import { BoundedMap } from '../util/bounded-map.ts'
+import { orUndefined } from '../util/fallible.ts'
 
 const SIGNATURE_BYTES = 64
 
@@ -11,12 +12,8 @@ export function isPeerId(peer: string): boolean {
 }
 
 function ed25519KeyOf(peer: string): Uint8Array | undefined {
-  try {
-    const id = peerIdFromString(peer)
-    return id.type === 'Ed25519' ? id.publicKey.raw : undefined
-  } catch {
-    return undefined
-  }
+  const id = orUndefined(() => peerIdFromString(peer))
+  return id?.type === 'Ed25519' ? id.publicKey.raw : undefined
 }
 
 /** `seed`: the 32 private bytes of an Ed25519 identity. */

@@ -15,17 +15,10 @@ import {
   LineSums,
   OutputLineSchema
 } from './job-receipt.ts'
-import {
-  openLine,
-  parsed,
-  Problems,
-  SealedFileReader,
-  type SealedPart,
-  statementIsSigned,
-  textHash
-} from './sealed-file.ts'
+import { openLine, parsed, Problems, SealedFileReader, type SealedPart, textHash } from './sealed-file.ts'
 import { WorkerReceiptCheck } from './worker-receipt.ts'
 import { reuseProblems } from './check-reused.ts'
+import { isSignedBy } from '../protocol/signed-document.ts'
 
 /** Checks the receipt of a job or of a worker, line by line. */
 export class ReceiptCheck {
@@ -144,7 +137,7 @@ export class JobReceiptCheck {
       return
     }
     this.statement = value
-    if (!statementIsSigned('job', this.#text, signature, value.coordinator, this.#options.signer)) {
+    if (!isSignedBy(value.coordinator, 'job-receipt', this.#text, signature, this.#options.signer)) {
       problems.add(
         'signature',
         `it is not one of coordinator ${value.coordinator} over this statement: the one or the other was changed`
@@ -187,15 +180,12 @@ export class JobReceiptCheck {
     this.#tree.add(opened.leaf)
     const before = this.problems.count
     if (statement === undefined) return
-    if (kind === 'batch') this.#batch(where, text, statement)
-    else if (kind === 'chunk') this.#chunk(where, index, text, statement)
+    if (kind === 'batch') {
+      this.sums.batches++
+      this.#batches.line(where, text, statement)
+    } else if (kind === 'chunk') this.#chunk(where, index, text, statement)
     else this.#output(where, text)
     if (opened.changed) this.#changed.push({ where, named: this.problems.count > before })
-  }
-
-  #batch(where: string, text: string, statement: JobStatement): void {
-    this.sums.addBatch()
-    this.#batches.line(where, text, statement)
   }
 
   #chunk(where: string, index: number, text: string, statement: JobStatement): void {
@@ -368,11 +358,8 @@ function subjectOf(
   number: number,
   { batches, chunks }: Pick<JobStatement, 'batches' | 'chunks'> = { batches: 0, chunks: Infinity }
 ): { readonly where: string; readonly kind: 'batch' | 'chunk' | 'output'; readonly index: number } {
-  const [kind, index] =
-    number < batches
-      ? (['batch', number] as const)
-      : number < batches + chunks
-        ? (['chunk', number - batches] as const)
-        : (['output', number - batches - chunks] as const)
-  return { where: `${kind} ${index}`, kind, index }
+  const subject = (kind: 'batch' | 'chunk' | 'output', index: number) => ({ where: `${kind} ${index}`, kind, index })
+  if (number < batches) return subject('batch', number)
+  if (number < batches + chunks) return subject('chunk', number - batches)
+  return subject('output', number - batches - chunks)
 }

@@ -7,6 +7,7 @@ import { JOB_ID_PATTERN } from '../model/task.ts'
 import type { Attested as WireAttested, Evidence as WireEvidence } from '../protocol/control.ts'
 import { fromHex, hex } from '../util/hex.ts'
 import { type Attestation, attestationIsValid } from './commitment.ts'
+import { pick } from '../util/pick.ts'
 
 /** One of the two results, with its worker's signature in hex. */
 const AttestedSchema = Type.Object(
@@ -110,29 +111,15 @@ function invalidEvidence(why: string): NightshiftError {
 }
 
 export function evidenceToWire(evidence: Evidence): WireEvidence {
-  const {
-    jobId,
-    chunk,
-    coordinator,
-    inputHash,
-    appHash,
-    imageDigest = '',
-    paramsHash,
-    specHash,
-    accused,
-    witness
-  } = evidence
   return {
-    jobId,
-    chunk,
-    coordinator,
-    inputHash: fromHex(inputHash),
-    appHash: fromHex(appHash),
-    imageDigest,
-    paramsHash: fromHex(paramsHash),
-    specHash: fromHex(specHash),
-    accused: sideToWire(accused),
-    witness: sideToWire(witness)
+    ...pick(evidence, ['jobId', 'chunk', 'coordinator']),
+    inputHash: fromHex(evidence.inputHash),
+    appHash: fromHex(evidence.appHash),
+    imageDigest: evidence.imageDigest ?? '',
+    paramsHash: fromHex(evidence.paramsHash),
+    specHash: fromHex(evidence.specHash),
+    accused: sideToWire(evidence.accused),
+    witness: sideToWire(evidence.witness)
   }
 }
 

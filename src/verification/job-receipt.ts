@@ -206,10 +206,6 @@ export class LineSums {
   readonly outputs: FileRef[] = []
   readonly workers: { chunks: number; paid: bigint }[] = []
 
-  addBatch(): void {
-    this.batches++
-  }
-
   addChunk({ state, by, revoked = [], executions, verified }: ChunkLine): void {
     this.chunks++
     this.executions += executions

@@ -4,7 +4,7 @@ import { Buffer } from '#buffer'
 import { sha256Hex } from '#crypto'
 import type { Signer } from '../model/services.ts'
 import { sha256Parts } from '../model/sha256.ts'
-import { isSignedBy, signDocument } from '../protocol/signed-document.ts'
+import { signDocument } from '../protocol/signed-document.ts'
 
 /** Whose receipt it is. */
 type SealKind = 'job' | 'worker'
@@ -44,6 +44,16 @@ export function sealStart(kind: SealKind): string {
 
 export const SEAL_END = ']}\n'
 
+/** The rest of a sealed file after its head. */
+export async function* sealBody(lines: AsyncIterable<Pick<SealedLine, 'text'>> | Iterable<Pick<SealedLine, 'text'>>) {
+  let before = ''
+  for await (const { text } of lines) {
+    yield before + text
+    before = ',\n'
+  }
+  yield before === '' ? SEAL_END : `\n${SEAL_END}`
+}
+
 export interface SealedLine {
   /** without the comma and the line end */
   readonly text: string
@@ -56,16 +66,6 @@ export function sealLine(value: object): SealedLine {
   const body = JSON.stringify(value).slice(0, -1)
   const leaf = hashOf(body)
   return { text: `${body},"check":"${Buffer.from(leaf).toString('hex', 0, 8)}"}`, leaf }
-}
-
-export function statementIsSigned(
-  kind: SealKind,
-  statement: string,
-  signature: string,
-  by: string,
-  signer: Pick<Signer, 'verify'>
-): boolean {
-  return isSignedBy(by, `${kind}-receipt`, statement, signature, signer)
 }
 
 /** Hex hash of a recipe's text. */

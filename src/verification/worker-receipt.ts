@@ -9,7 +9,8 @@ import { JOB_ID_PATTERN } from '../model/task.ts'
 import { MerkleTree } from '../util/merkle-tree.ts'
 import { attestationIsValid } from './commitment.ts'
 import { Units } from './job-receipt.ts'
-import { openLine, parsed, Problems, type SealedPart, statementIsSigned, textHash } from './sealed-file.ts'
+import { openLine, parsed, Problems, type SealedPart, textHash } from './sealed-file.ts'
+import { isSignedBy } from '../protocol/signed-document.ts'
 
 const Signature = Type.String({ pattern: '^[0-9a-f]{128}$' })
 
@@ -110,7 +111,7 @@ export class WorkerReceiptCheck {
     if (typeof value === 'string') this.problems.add('statement', value)
     else {
       this.statement = value
-      if (!statementIsSigned('worker', this.#text, signature, value.worker, this.#signer))
+      if (!isSignedBy(value.worker, 'worker-receipt', this.#text, signature, this.#signer))
         this.problems.add(
           'signature',
           `it is not one of worker ${value.worker} over this statement: the one or the other was changed`

@@ -1,3 +1,4 @@
+import { Buffer } from '#buffer'
 import { withBigints } from '../kernel/collection.ts'
 import { stored } from '../kernel/stored.ts'
 import type { CheckpointSettings } from '../model/checkpoint.ts'
@@ -160,6 +161,15 @@ export interface Outcome {
   /** the file list as a blob, if too long for a message */
   readonly fileList?: BlobRef
   readonly usage: Usage
+}
+
+/** Larger file lists are sent as a blob. */
+const MESSAGE_FILE_BYTES = 64 * 1024
+/** Message bytes per file, excluding the path. */
+const FILE_ENTRY_BYTES = 64
+
+export function isLongList(files: readonly FileRef[]): boolean {
+  return files.reduce((sum, { path }) => sum + Buffer.byteLength(path) + FILE_ENTRY_BYTES, 0) > MESSAGE_FILE_BYTES
 }
 
 const BRIEF_MS = 1000

@@ -1,9 +1,8 @@
 import { Value } from '@sinclair/typebox/value'
-import { Buffer } from '#buffer'
 import { blobInputs } from '../data/blocks/task-inputs.ts'
 import { Limiter } from '../util/limits/limiter.ts'
 import { NightshiftError } from '../model/errors.ts'
-import { bundleKey, totalSize } from '../model/files.ts'
+import { allBytes, bundleKey, totalSize } from '../model/files.ts'
 import type { BlobRef, BlobStore } from '../model/services.ts'
 import {
   type InputFile,
@@ -232,9 +231,7 @@ export class JobBundles {
       await this.#content.fetch(owner, coordinator, content, signal)
     }
     await fetch(ref)
-    const parts: Uint8Array[] = []
-    for await (const part of this.#blobs.open(ref.sha256)) parts.push(part)
-    const spec = parseSpec(Buffer.concat(parts).toString('utf8'))
+    const spec = parseSpec((await allBytes(this.#blobs.open(ref.sha256))).toString('utf8'))
     const excess = specExcess(spec, this.#bounds())
     if (excess !== undefined) throw malformed(excess)
     this.#reserve(key, task, spec.files)

@@ -1,9 +1,9 @@
-import { Buffer } from '#buffer'
 import type { BlobStore } from '../model/services.ts'
 import type { ResultPreview } from '../model/tab.ts'
 import { MIB } from '../model/units.ts'
 import type { LeasedTask } from './attempts.ts'
 import type { TaskResult } from './state.ts'
+import { allBytes } from '../model/files.ts'
 
 const MAX_BYTES = MIB
 /** A small file can decode to gigabytes. */
@@ -24,16 +24,10 @@ export class Previews {
   async take(result: TaskResult, { member, app = '', id }: LeasedTask): Promise<ResultPreview | undefined> {
     const file = result.ok && member === undefined ? result.files.find(({ path }) => path === 'preview.png') : undefined
     if (file === undefined || file.size > MAX_BYTES) return undefined
-    const png = await this.#read(file.sha256).catch(() => undefined)
+    const png = await allBytes(this.#blobs.open(file.sha256)).catch(() => undefined)
     if (png === undefined || png.length < 24 || png.toString('hex', 0, 16) !== PNG_START) return undefined
     if (Math.max(png.readUInt32BE(16), png.readUInt32BE(20)) > MAX_SIDE) return undefined
     this.latest = { app, chunk: id.chunk, url: `data:image/png;base64,${png.toString('base64')}` }
     return this.latest
-  }
-
-  async #read(sha256: string): Promise<Buffer> {
-    const parts: Uint8Array[] = []
-    for await (const part of this.#blobs.open(sha256)) parts.push(part)
-    return Buffer.concat(parts)
   }
 }

@@ -64,22 +64,17 @@ export async function runPriceScript(
     child.stdin.on('error', () => undefined)
     child.stdin.end(job + '\n')
     child.once('close', (code, killedBy) => {
-      if (code !== 0)
-        end({
-          kind: 'failed',
-          why:
-            `it ended with ${code === null ? String(killedBy) : `code ${code}`}` +
-            (stderrTail === '' ? '' : `: ${stderrTail.trim()}`)
-        })
-      else end(parsePriceOutput(out))
+      if (code === 0) return end(parsePriceOutput(out))
+      const status = code === null ? String(killedBy) : `code ${code}`
+      end({ kind: 'failed', why: `it ended with ${status}${stderrTail === '' ? '' : `: ${stderrTail.trim()}`}` })
     })
   })
 }
 
 export function parsePriceOutput(text: string): PriceResponse {
   const value = tryParseJson(text)
-  if (value === undefined)
-    return { kind: 'failed', why: `its output is not JSON: ${JSON.stringify(text.slice(0, 100))}` }
+  const start = JSON.stringify(text.slice(0, 100))
+  if (value === undefined) return { kind: 'failed', why: `its output is not JSON: ${start}` }
   const { price, no } = isObject(value) ? value : {}
   if (typeof no === 'string' && price === undefined) return { kind: 'no', why: no.slice(0, MAX_REASON_CHARS) }
   if (no === undefined && (typeof price === 'string' || (typeof price === 'number' && price >= 0))) {
@@ -89,10 +84,7 @@ export function parsePriceOutput(text: string): PriceResponse {
       return { kind: 'failed', why: errorMessage(error) }
     }
   }
-  return {
-    kind: 'failed',
-    why: `its output is neither {"price": …} nor {"no": …}: ${JSON.stringify(text.slice(0, 100))}`
-  }
+  return { kind: 'failed', why: `its output is neither {"price": …} nor {"no": …}: ${start}` }
 }
 
 function killGroup(pid: number | undefined): void {

@@ -15,6 +15,7 @@ import type { CoordinatorView, Machine, WorkerState } from './state.ts'
 import { whyNoContainers, whyNoGpus } from './withheld.ts'
 import type { UpgradeNotice } from './upgrades.ts'
 import { Tally } from './billing/tally.ts'
+import { pick } from '../util/pick.ts'
 
 interface RunningTask {
   readonly job: string
@@ -24,6 +25,8 @@ interface RunningTask {
   /** since it was handed to the sandbox, milliseconds */
   readonly runningMs: number
 }
+
+const COORDINATOR_FIELDS = ['peer', 'admitted', 'rejection', 'restrictions', 'lastRejection'] as const
 
 /** A worker as its owner sees it. Amounts are ByteChips in decimal text, times milliseconds since the epoch. */
 export interface WorkerStatus {
@@ -55,9 +58,7 @@ export interface WorkerStatus {
   readonly jobs?: readonly CurrentJob[]
   /** leases that have not begun */
   readonly queued: number
-  readonly coordinators: readonly Readonly<
-    Pick<CoordinatorView, 'peer' | 'admitted' | 'rejection' | 'restrictions' | 'lastRejection'>
-  >[]
+  readonly coordinators: readonly Readonly<Pick<CoordinatorView, (typeof COORDINATOR_FIELDS)[number]>>[]
   /** names by peer id, of the coordinators that have one; absent in nodes of earlier releases */
   readonly coordinatorNames?: Readonly<Record<string, string>>
   /** what coordinators said of themselves when their invitations were accepted, by peer id */
@@ -95,23 +96,14 @@ export function workerStatus(
   const why = whyNoNewWork(state) ?? allowance.reason
   const day = earningsToday(state, now)
   const tally = new Tally(state)
-  const pending = [...new Set(tally.parts.map(({ coordinator }) => coordinator))].reduce(
-    (sum, peer) => sum + tally.outstanding(peer).exposure,
-    0n
-  )
+  const debtors = new Set(tally.parts.map(({ coordinator }) => coordinator))
+  const pending = [...debtors].reduce((sum, peer) => sum + tally.outstanding(peer).exposure, 0n)
   return {
     peerId: state.self,
     state: stateOf(state, running.length + commands.length),
     ...(why === undefined ? {} : { reason: why }),
-    ...(allowance.until === undefined ? {} : { until: allowance.until }),
-    ...(allowance.scheduleChangesAt === undefined ? {} : { scheduleChangesAt: allowance.scheduleChangesAt }),
-    allowance: {
-      tasks: allowance.tasks,
-      cores: allowance.cores,
-      memoryMiB: allowance.memoryMiB,
-      gpus: allowance.gpus,
-      inUse: allowance.inUse
-    },
+    ...pick(allowance, ['until', 'scheduleChangesAt']),
+    allowance: pick(allowance, ['tasks', 'cores', 'memoryMiB', 'gpus', 'inUse']),
     capacity: owner.capacity,
     seen: owner.seen,
     ...(owner.rules === undefined ? {} : { rules: owner.rules }),
@@ -135,13 +127,7 @@ export function workerStatus(
       [...state.attempts.values()].filter(attempt => attempt.state === 'QUEUED').length +
       handedOver.length -
       running.length,
-    coordinators: [...coordinators.values()].map(({ peer, admitted, rejection, restrictions, lastRejection }) => ({
-      peer,
-      admitted,
-      ...(rejection === undefined ? {} : { rejection }),
-      ...(restrictions === undefined ? {} : { restrictions }),
-      ...(lastRejection === undefined ? {} : { lastRejection })
-    })),
+    coordinators: [...coordinators.values()].map(view => pick(view, COORDINATOR_FIELDS)),
     coordinatorNames: coordinatorNames(state),
     coordinatorDescriptions: coordinatorDescriptions(state),
     ...(state.config.lentTo === undefined ? {} : { lentTo: [...state.config.lentTo.keys()] }),

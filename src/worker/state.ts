@@ -1,5 +1,5 @@
 import type { CoordinatorRecord, Earnings } from './billing/accounts.ts'
-import { DelayedMessages, type LogNote, NodeTurn } from '../kernel/turn.ts'
+import { DelayedMessages, type LogNote, type NodeEvent, NodeTurn } from '../kernel/turn.ts'
 import { RateLimiter, type TokenBucket } from '../util/limits/rate.ts'
 import { FairQueue } from '../market/fair-share.ts'
 import type { BundleOffer } from '../model/bundle.ts'
@@ -10,7 +10,7 @@ import type { OwnerRules, PriceRules } from '../model/owner-rules.ts'
 import type { Reason } from '../model/reasons.ts'
 import type { BlobRef, Signer, Store } from '../model/services.ts'
 import type { FailureClass, FailureCode, Usage } from '../model/task.ts'
-import type { Announce, Message, Netting, Resume } from '../protocol/control.ts'
+import type { Announce, Netting, Resume } from '../protocol/control.ts'
 import { BoundedMap } from '../util/bounded-map.ts'
 import type { BatchMember } from '../verification/audit-draw.ts'
 import {
@@ -256,17 +256,7 @@ export function initialWorkerState(signer: Signer, config: WorkerConfig, offered
 }
 
 export type WorkerEvent =
-  | { readonly kind: 'tick' }
-  /** `network`: an untrusted peer's host network, if known */
-  | {
-      readonly kind: 'peer-up'
-      readonly peer: string
-      readonly role: string
-      readonly network?: string
-      readonly agent?: string
-    }
-  | { readonly kind: 'peer-down'; readonly peer: string }
-  | { readonly kind: 'message'; readonly peer: string; readonly message: Message }
+  | NodeEvent
   /** `content`: hashes of everything the task fetched or made */
   | {
       readonly kind: 'task-done'

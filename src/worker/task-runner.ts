@@ -26,7 +26,7 @@ import type { ContentLocks } from '../storage/content-locks.ts'
 import type { ContentProvenance } from '../storage/content-provenance.ts'
 import { hex } from '../util/hex.ts'
 import type { Logger } from '../util/logger.ts'
-import { type ContentWait, isBrief, type LeasedTask } from './attempts.ts'
+import { type ContentWait, isBrief, isLongList, type LeasedTask } from './attempts.ts'
 import { TaskLogBuffer } from './task-log-buffer.ts'
 import { type ContentDownload, downloadAtOnce, type JobBundle, JobBundles } from './job-bundles.ts'
 import { announcementViolation, type TaskBounds } from './leases.ts'
@@ -41,7 +41,6 @@ import { runWithCheckpoints } from '../runtime/checkpoints/checkpointed-run.ts'
 import { watchPauses } from '../runtime/pause-watch.ts'
 import { checkpointingOf, type CheckpointServices } from './checkpoint-keeper.ts'
 import { ContentWaitTimer } from './content-wait-timer.ts'
-import { isLongList } from './file-lists.ts'
 import { EARLIER_RULES } from '../model/run-rules.ts'
 
 interface TaskServices {
@@ -377,7 +376,8 @@ export class TaskRunner {
       keeper
     )
     const outcome = await running.finally(async () => await log.end(signal))
-    const measured = withPauses(outcome.usage, admission.runShare)
+    // add the duty cycle's pauses to what the sandbox measured, since estimates need elapsed time
+    const measured = { ...outcome.usage, wallMs: outcome.usage.wallMs / admission.runShare }
     const usage = (await hook.afterRun?.(measured, signal)) ?? measured
     if (!outcome.ok) {
       return {
@@ -444,11 +444,6 @@ export class TaskRunner {
     if (task.showAtOnce !== true || !isBrief(result.usage)) await this.#services.blobs.sync()
     return fileList === undefined ? result : { ...result, fileList }
   }
-}
-
-/** Adds duty cycle pauses to the run time that the sandbox measured, since estimates need elapsed time. */
-function withPauses(usage: Usage, runShare: number): Usage {
-  return { ...usage, wallMs: usage.wallMs / runShare }
 }
 
 /**

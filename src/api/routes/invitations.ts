@@ -1,13 +1,12 @@
 import { Type } from '@sinclair/typebox'
 import { NightshiftError } from '../../model/errors.ts'
-import { PeerId } from '../../model/files.ts'
+import { closed, PeerId } from '../../model/files.ts'
 import { DAY_MS } from '../../model/units.ts'
 import { hostPortToMultiaddr } from '../../network/join-token.ts'
 import type { Service } from '../../service/service.ts'
 import { about, ById, forAdmins, type Routes } from './common-schemas.ts'
 import { MAX_DESCRIPTION_CHARS } from '../../model/invitation.ts'
 
-const closed = { additionalProperties: false }
 const Addresses = Type.Optional(
   Type.Array(Type.String({ maxLength: 260, examples: ['lab.example.org:4600'] }), {
     maxItems: 4,

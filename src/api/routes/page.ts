@@ -2,8 +2,8 @@ import { Type } from '@sinclair/typebox'
 import { MAX_ABOUT_CHARS, MAX_NEWS_CHARS, MAX_TITLE_CHARS, type PageSettings } from '../../model/lab-page.ts'
 import type { Service } from '../../service/service.ts'
 import { ById, forAdmins, type Routes } from './common-schemas.ts'
+import { closed } from '../../model/files.ts'
 
-const closed = { additionalProperties: false }
 const About = Type.Object({ about: Type.String({ maxLength: MAX_ABOUT_CHARS, description: 'Markdown' }) }, closed)
 const Title = Type.Object(
   { title: Type.Optional(Type.String({ maxLength: MAX_TITLE_CHARS, description: "default: the app's name" })) },

@@ -5,7 +5,7 @@ import { hasShell } from '../../model/block.ts'
 import type { FileRef } from '../../model/files.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { ChunkStore } from '../../model/services.ts'
-import type { ResultsChecked } from '../events.ts'
+import type { ClaimChecked, ResultsChecked } from '../events.ts'
 import type { Job } from '../job-state.ts'
 import { compareSettingsOf } from '../../model/job-comparison.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
@@ -16,6 +16,10 @@ import type { CoordinatorEffect } from '../effects.ts'
 import { blobInputs } from '../../data/blocks/task-inputs.ts'
 import { currentAppIndex } from '../job-app.ts'
 import type { StepContent } from './content/job-locks.ts'
+import { filesOfClaim } from '../billing/back-pay.ts'
+import { specWithSettings } from '../job-settings.ts'
+import type { BackPayClaim } from '../state.ts'
+import { comparesContent } from '../verification/comparability.ts'
 
 /** Starting the comparator may take longer than a very short task. */
 const MIN_TIMEOUT_S = 60
@@ -108,4 +112,19 @@ export async function logIgnoredFiles(
     const cut = text === '' || head.length < size ? `, ${size} bytes in all` : ''
     io.logs.add(attempt, worker, 'stdout', `\n--- ${path} (unverified${cut}) ---\n${text}`)
   }
+}
+
+/** Compares a rejected result with the accepted one again, under the rules that the claim names. */
+export async function checkClaim(io: CoordinatorIo, claim: BackPayClaim, signal: AbortSignal): Promise<ClaimChecked> {
+  const differs = { kind: 'claim-checked', agrees: false } as const
+  const rulesJob = io.state.jobs.get(claim.rules?.jobId ?? '')
+  if (rulesJob === undefined) return differs
+  const spec = specWithSettings(rulesJob.record.spec, claim.rules?.settings ?? {})
+  const job = { ...rulesJob, record: { ...rulesJob.record, spec } }
+  if (!comparesContent(job)) return differs
+  for (const { sha256 } of filesOfClaim(claim))
+    if (!(await io.blobs.has(sha256))) return { ...differs, text: 'its files are gone' }
+  const results = [claim.accepted, claim.files]
+  const { verdict, text } = await compareStoredResults(io, job, io.blobs, claim.attempt.chunk, results, signal)
+  return { ...differs, agrees: verdict === 'yes', ...(text === undefined ? {} : { text }) }
 }

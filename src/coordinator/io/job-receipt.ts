@@ -19,7 +19,7 @@ import {
   LineSums,
   type VerificationMethod
 } from '../../verification/job-receipt.ts'
-import { SEAL_END, type SealedLine, sealHead, sealLine, textHash } from '../../verification/sealed-file.ts'
+import { sealBody, type SealedLine, sealHead, sealLine, textHash } from '../../verification/sealed-file.ts'
 import { type Attempt, attemptsIn, isPaid } from '../attempt.ts'
 import { specOfApp, specOfRevision, taskHashOf, taskOf } from '../scheduling/task.ts'
 import type { Chunk, JobRecord } from '../job-state.ts'
@@ -72,12 +72,7 @@ export async function* jobReceipt(job: EndedJob): AsyncGenerator<string> {
   const sealed = { specHash, recipeHash: textHash(recipe), root: hex(tree.root()) }
   const statement = JSON.stringify(statementOf(job, sealed, sums, [...numbers.workers.keys()]))
   yield sealHead('job', statement, recipe, job.signer)
-  let before = ''
-  for await (const { text } of chars <= MAX_CACHED_CHARS ? cached : lines(job, numbers, new LineSums())) {
-    yield before + text
-    before = ',\n'
-  }
-  yield before === '' ? SEAL_END : `\n${SEAL_END}`
+  yield* sealBody(chars <= MAX_CACHED_CHARS ? cached : lines(job, numbers, new LineSums()))
 }
 
 function recipeOf({ spec, usualBytes }: JobRecord): JobRecipe {
@@ -160,7 +155,7 @@ async function* lines({ record, store }: EndedJob, numbers: Numbers, sums: LineS
       ...(rounding === undefined ? {} : { rounding }),
       results: results.map(([...result]) => result)
     }
-    sums.addBatch()
+    sums.batches++
     yield sealLine(line)
   }
   for await (const chunk of CHUNKS.values(store, record.id)) {

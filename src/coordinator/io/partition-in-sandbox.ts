@@ -1,9 +1,8 @@
-import { buffer } from 'node:stream/consumers'
 import { chunkFiles } from '../../data/blocks/task-files.ts'
 import { blobInputs } from '../../data/blocks/task-inputs.ts'
 import { bypassSource } from '../../data/sources/input-files.ts'
 import type { Block, ProgramEngine } from '../../model/block.ts'
-import type { FileRef } from '../../model/files.ts'
+import { allBytes, type FileRef } from '../../model/files.ts'
 import type { BlobRef } from '../../model/services.ts'
 import type { Job } from '../job-state.ts'
 import { CUTS } from '../tables.ts'
@@ -55,7 +54,7 @@ export async function cutInSandbox(
     input: { directory: 'SOURCE_DIR', files },
     collect: async file => {
       if ('manifest' in run.engine || file.path !== CUTS_FILE) await onChunk(file)
-      else if (file.size <= MAX_CUTS_BYTES) cuts = JSON.parse(String(await buffer(file.data)))
+      else if (file.size <= MAX_CUTS_BYTES) cuts = JSON.parse(String(await allBytes(file.data)))
     }
   })
   return cuts

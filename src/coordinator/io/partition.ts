@@ -58,7 +58,7 @@ export async function partitionJob(io: CoordinatorIo, job: Job, run: number, sig
       content.handOff(pending)
       pending = []
     }
-    for await (const chunk of jobChunks(io, job, content, { signal, usualBytes, warn: warnings.warn })) {
+    for await (const chunk of jobChunks(io, { job, content, options: { signal, usualBytes, warn: warnings.warn } })) {
       signal.throwIfAborted()
       pending.push(chunk)
       equal?.add(chunk, count)
@@ -211,12 +211,14 @@ interface CutOptions {
   readonly note?: (notes: unknown) => Promise<void>
 }
 
-async function* jobChunks(
-  io: CoordinatorIo,
-  job: Job,
-  content: StepContent,
-  options: CutOptions
-): AsyncGenerator<ChunkRef> {
+interface Cutting {
+  readonly job: Job
+  readonly content: StepContent
+  readonly options: CutOptions
+}
+
+async function* jobChunks(io: CoordinatorIo, cutting: Cutting): AsyncGenerator<ChunkRef> {
+  const { job, content, options } = cutting
   if (startsEmpty(job.record.spec)) return
   const direct = io.storage.direct(job)
   if (direct !== undefined || isListed(job.record)) {
@@ -224,16 +226,14 @@ async function* jobChunks(
     yield* new BucketListing(io, job.record).chunks(job.record.spec.source)
     return
   }
-  const scanned = await scanJob(io, job, content, options)
+  const scanned = await scanJob(io, cutting)
   if (scanned === undefined) await hashJobSource(io, job, content, options.signal)
-  yield* scanned ?? storedChunks(io, job, content, options)
+  yield* scanned ?? storedChunks(io, cutting)
 }
 
 async function scanJob(
   io: CoordinatorIo,
-  job: Job,
-  content: StepContent,
-  options: CutOptions
+  { job, content, options }: Cutting
 ): Promise<readonly ChunkRef[] | undefined> {
   const step = io.steps.start(job.record.id, totalSize(job.record.spec.source))
   let first: Promise<ChunkRef> | undefined
@@ -249,12 +249,7 @@ async function scanJob(
   }
 }
 
-async function* storedChunks(
-  io: CoordinatorIo,
-  job: Job,
-  content: StepContent,
-  options: CutOptions
-): AsyncGenerator<BlobRef> {
+async function* storedChunks(io: CoordinatorIo, { job, content, options }: Cutting): AsyncGenerator<BlobRef> {
   const { signal } = options
   const { spec } = job.record
   if ('block' in spec.partitioner) {

@@ -3,7 +3,7 @@ import { Type } from '@sinclair/typebox'
 import { Value } from '@sinclair/typebox/value'
 import { Limiter } from '../../util/limits/limiter.ts'
 import { asNightshiftError, type ErrorCode, NightshiftError } from '../../model/errors.ts'
-import { type FileRef, FileRefSchema } from '../../model/files.ts'
+import { allBytes, type FileRef, FileRefSchema } from '../../model/files.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { BlobRef, BlobStore } from '../../model/services.ts'
 import { jobEnded } from '../../model/states.ts'
@@ -264,11 +264,10 @@ class ResultLists {
         // lists of departed workers could otherwise hold a host's permit and a global one for 15 minutes
         if (findAttempt(state, peer, attempt) === undefined)
           throw new NightshiftError('NS_E_ABORTED', 'the lease ended while its result list was queued')
-        const parts: Uint8Array[] = []
-        for await (const part of blobs.open(kept, { start: SALT_BYTES })) parts.push(part)
+        const list = await allBytes(blobs.open(kept, { start: SALT_BYTES }))
         let files: readonly FileRef[] = []
         try {
-          files = parseResultList(Buffer.concat(parts).toString('utf8'))
+          files = parseResultList(list.toString('utf8'))
           return files
         } finally {
           // also for a rejected list, which may be valid up to its last byte

@@ -34,6 +34,7 @@ import { hasPlausibleResults } from '../../model/checker-config.ts'
 import { overrideWarnings } from '../job-rules.ts'
 import { DAY_MS } from '../../model/units.ts'
 import { countsOf } from '../../util/counts.ts'
+import { pick } from '../../util/pick.ts'
 
 function engineName(choice: EngineChoice): string {
   return 'builtin' in choice ? choice.builtin : `${choice.block.manifest.name}@${choice.block.manifest.version}`
@@ -52,8 +53,7 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
     name: record.spec.name,
     state: record.state,
     ...(record.reason === undefined ? {} : { reason: record.reason }),
-    ...(record.spec.after === undefined ? {} : { after: record.spec.after }),
-    ...(record.spec.inputFrom === undefined ? {} : { inputFrom: record.spec.inputFrom }),
+    ...pick(record.spec, ['after', 'inputFrom']),
     ...(record.error === undefined ? {} : { error: record.error }),
     ...(record.pausedAt === undefined ? {} : { isPaused: true }),
     ...(jobEnded(record.state) && !jobFinal(record) ? { canRetry: true } : {}),
@@ -95,13 +95,9 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
     cost: formatByc(paidToOthers(record) + job.owed),
     ownWork: formatByc(record.ownWork),
     budget: formatByc(record.budget),
-    executions: record.executions,
-    disputes: record.disputes,
-    referenceRuns: record.referenceRuns,
+    ...pick(record, ['executions', 'disputes', 'referenceRuns']),
     trustedRuns: record.referenceRuns,
-    strikes: record.strikes,
-    outputs: record.outputs,
-    ...(record.receipt === undefined ? {} : { receipt: record.receipt })
+    ...pick(record, ['strikes', 'outputs', 'receipt'])
   }
 }
 
@@ -322,26 +318,18 @@ export function viewMachine(state: CoordinatorState, peer: string, now: number):
   const machine = viewMachines(state, now).find(candidate => candidate.peer === peer)
   if (machine === undefined) return undefined
   const { apps, calibration } = state.reputations.get(peer) ?? newWorkerReputation(peer)
+  const incidents = state.incidents.filter(incident => incident.worker === peer)
   return {
     machine,
     passes: Object.fromEntries(Object.entries(apps).map(([app, { passes }]) => [app, passes])),
     ...(calibration === undefined ? {} : { calibration }),
-    incidents: state.incidents
-      .filter(incident => incident.worker === peer)
-      .slice(-MAX_INCIDENTS)
-      .map(({ evidence: _, ...incident }) => incident),
-    evidence: evidenceAgainst(state, peer).slice(-MAX_INCIDENTS)
+    incidents: incidents.slice(-MAX_INCIDENTS).map(({ evidence: _, ...incident }) => incident),
+    evidence: incidents.flatMap(({ evidence }) => evidence ?? []).slice(-MAX_INCIDENTS)
   }
 }
 
 /** Only a machine's most recent incidents and evidence are listed. */
 const MAX_INCIDENTS = 1000
-
-function evidenceAgainst(state: CoordinatorState, peer: string): readonly Evidence[] {
-  return state.incidents.flatMap(({ worker, evidence }) =>
-    worker === peer && evidence !== undefined ? [evidence] : []
-  )
-}
 
 /** Payments to a worker and its acknowledgements. Amounts are decimal strings in ByteChips. */
 export interface WorkerAccount {

@@ -136,7 +136,6 @@ export function recallSuperseded(turn: Turn, found: AttemptContext): void {
   endAttempt(turn, found, 'RECALLED', reason('SUPERSEDED', 'the chunk was decided by other results'))
 }
 
-/** Releases the attempt's slot at its worker. */
 export function releaseAttemptSlot(turn: Turn, found: AttemptContext): void {
   const key = attemptKey(idOf(found))
   const worker = turn.state.workers.get(found.attempt.worker)

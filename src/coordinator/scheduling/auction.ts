@@ -277,15 +277,8 @@ export function roundResultOf(job: Job, outcome: BidOutcome): RoundResult {
 
 /** Answers a bid for a round that is not open. */
 function tooLate(job: Job, round: number): RoundResult {
-  return {
-    jobId: job.record.id,
-    round,
-    outcome: 'unneeded',
-    term: '',
-    byUnits: 0n,
-    byPerMille: 0,
-    reason: reason('BID_LATE', 'the round had closed before the bid arrived; the next one asks again')
-  }
+  const why = reason('BID_LATE', 'the round had closed before the bid arrived; the next one asks again')
+  return { ...roundResultOf(job, { kind: 'unneeded' }), round, reason: why }
 }
 
 /** Protocol limit. */

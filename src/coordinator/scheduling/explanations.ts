@@ -15,7 +15,6 @@ export function truncatedWorkerReason(state: CoordinatorState, worker: string, w
     : { code: why.code, text: shortened(why.text, maxChars) }
 }
 
-/** Records why a job excludes a worker. */
 export function recordExclusionReason(
   state: CoordinatorState,
   job: Job,

@@ -30,6 +30,7 @@ import { estimatedMs } from './estimates.ts'
 import { hasFreshChunk, isAtParallelLimit, measuredRuns } from './work-left.ts'
 import { specOfRevision } from './task.ts'
 import { giveUpIfFatal, noteLostMachine } from './lost-machines.ts'
+import type { CoordinatorEvent } from '../events.ts'
 
 /** A worker is absent after this long without a heartbeat; see absence.ts. */
 export const LEASE_TTL_MS = 10_000
@@ -234,11 +235,7 @@ export function recallDelistedWorkers(turn: Turn): void {
   })
 }
 
-interface Dismissal {
-  readonly peer: string
-  readonly isDismissed: boolean
-  readonly immediately?: boolean
-}
+type Dismissal = Omit<Extract<CoordinatorEvent, { kind: 'dismiss' }>, 'kind'>
 
 /** Lets the attempts of long-absent workers lapse, and expires those that have outrun their timeout. */
 export function expireAttempts(turn: Turn, job: Job): void {

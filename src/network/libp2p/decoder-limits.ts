@@ -10,6 +10,7 @@ import { KeyType, PublicKey } from '../../../node_modules/@libp2p/crypto/dist/sr
 import { Identify } from '../../../node_modules/@libp2p/identify/dist/src/pb/message.js'
 import { Message as DhtMessage } from '../../../node_modules/@libp2p/kad-dht/dist/src/message/dht.js'
 import { PeerFault } from '../peer-faults.ts'
+import { orUndefined } from '../../util/fallible.ts'
 
 // libp2p accepts ids and addresses of any length and stringifies them in quadratic time: 32 KB blocks the event loop
 // for 4 s. Importing this module installs process-wide limits.
@@ -102,13 +103,7 @@ function hasLongHost(url: unknown): boolean {
 }
 
 // Node 20's version also misreads characters like "é" after a few thousand calls, and accepts URLs that then throw.
-URL.canParse = (url, base) => {
-  try {
-    return new URL(url, base).href !== ''
-  } catch {
-    return false
-  }
-}
+URL.canParse = (url, base) => orUndefined(() => new URL(url, base)) !== undefined
 globalThis.URL = new Proxy(URL, {
   construct: (target, args: unknown[], made) => {
     if (hasLongHost(args[0])) throw new TypeError(`Invalid URL: its host has more than ${HOST_CHARS} characters`)

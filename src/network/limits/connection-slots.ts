@@ -6,8 +6,6 @@ import { isRelayed, publicNetwork, relayOf, widenIpv6Prefix } from '../addresses
 import { hostAt, HOSTS_PER_SUBNET, CONNECTIONS_PER_PEER, UNTRUSTED_PER_HOST } from './host-rates.ts'
 import type { NetworkContext } from '../context.ts'
 
-/** Total inbound connections from untrusted peers. */
-const MAX_UNTRUSTED = LIMITS.untrustedConnections
 /**
  * Known peers are capped per subnet and in total, since one host can become known under any number of keys. The excess
  * counts as untrusted.
@@ -82,7 +80,7 @@ export class ConnectionSlots {
     }
     // The excess can be more than one, since a known peer becomes untrusted again when it returns its lease.
     for (const one of excessConnections(untrusted, connection))
-      this.#close(one, `${MAX_UNTRUSTED} untrusted peers are connected`)
+      this.#close(one, `${LIMITS.untrustedConnections} untrusted peers are connected`)
     unref(
       setTimeout(() => {
         if (connection.status === 'open' && !this.#greeted.has(connection))
@@ -169,13 +167,13 @@ function subnetLimit(connection: Connection): number {
  * loses ties. Without eviction, 20 hosts could lock out all others.
  */
 function* excessConnections(untrusted: readonly Connection[], newest: Connection): Generator<Connection> {
-  if (untrusted.length <= MAX_UNTRUSTED) return
+  if (untrusted.length <= LIMITS.untrustedConnections) return
   // A multiple of every subnet's quota, so that each connection's share is an integer.
   const scale = UNTRUSTED_PER_HOST * UNTRUSTED_PER_RELAY * HOSTS_PER_SUBNET
   const shares = new Limiter<Connection>()
   for (const connection of untrusted)
     shares.hold(connection, connectionSubnet(connection), scale / subnetLimit(connection))
-  for (let excess = untrusted.length - MAX_UNTRUSTED; excess > 0; excess--) {
+  for (let excess = untrusted.length - LIMITS.untrustedConnections; excess > 0; excess--) {
     const { holder } = shares.evictionCandidates().reduce((chosen, next) => (next.holder === newest ? next : chosen))
     shares.release(holder)
     yield holder

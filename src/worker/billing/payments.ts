@@ -9,7 +9,7 @@ import type { Receipt } from '../../protocol/control.ts'
 import { fromHex, hex } from '../../util/hex.ts'
 import { MerkleTree } from '../../util/merkle-tree.ts'
 import { signAttestation } from '../../verification/commitment.ts'
-import { SEAL_END, type SealedLine, sealHead, sealLine } from '../../verification/sealed-file.ts'
+import { sealBody, type SealedLine, sealHead, sealLine } from '../../verification/sealed-file.ts'
 import type { PaymentLine, WorkerStatement } from '../../verification/worker-receipt.ts'
 import { type FinishedAttempt, isFinished } from '../attempts.ts'
 import { type CoordinatorRecord, type Earnings, recordOf } from './accounts.ts'
@@ -173,12 +173,7 @@ export async function* lifetimeReceipt(store: Store, signer: Signer, at: number)
     root: hex(tree.root())
   }
   yield sealHead('worker', JSON.stringify(statement), '{}', signer)
-  let before = ''
-  for await (const { text } of paymentLines(records, store, signer)) {
-    yield before + text
-    before = ',\n'
-  }
-  yield before === '' ? SEAL_END : `\n${SEAL_END}`
+  yield* sealBody(paymentLines(records, store, signer))
 }
 
 /** One line for each receipt. `count`: results that it pays for. */

@@ -87,6 +87,7 @@ export function allowanceOf(
     reason: why,
     ...rest
   })
+  const finish = (why: Reason): Allowance => ({ ...limited, takesWork: false, reason: why })
   const commanded = withCommand(limited, command, now)
   if (commanded.suspended) return commanded
   if (!schedule.open)
@@ -112,27 +113,18 @@ export function allowanceOf(
       'TRAFFIC_QUOTA',
       `${gib(seen.trafficBytes)} of ${rules.traffic.gib} GiB of traffic in ${rules.traffic.days} days are used up`
     )
-    return hasNoTrafficLeft({ owner: { rules, seen } }) ? stop(why) : { ...limited, takesWork: false, reason: why }
+    return hasNoTrafficLeft({ owner: { rules, seen } }) ? stop(why) : finish(why)
   }
-  if (seen.diskBytes >= rules.diskGib * GIB)
-    return {
-      ...limited,
-      takesWork: false,
-      reason: reason(
-        'DISK_QUOTA',
-        `${gib(seen.diskBytes)} of the ${rules.diskGib} GiB of disk space its owner gives are used up`
-      )
-    }
+  if (seen.diskBytes >= rules.diskGib * GIB) {
+    const text = `${gib(seen.diskBytes)} of the ${rules.diskGib} GiB of disk space its owner gives are used up`
+    return finish(reason('DISK_QUOTA', text))
+  }
   if (!commanded.takesWork) return commanded
-  if (inUse && (limited.tasks < capacity.tasks || cores < 1))
-    return {
-      ...limited,
-      reason: reason(
-        'MACHINE_IN_USE',
-        `the machine is in use${inUseDetail(rules, seen)}: ` +
-          (cores < 1 ? fractionalCoreText(cores, capacity) : `${limited.tasks} of ${capacity.tasks} tasks at a time`)
-      )
-    }
+  if (inUse && (limited.tasks < capacity.tasks || cores < 1)) {
+    const less =
+      cores < 1 ? fractionalCoreText(cores, capacity) : `${limited.tasks} of ${capacity.tasks} tasks at a time`
+    return { ...limited, reason: reason('MACHINE_IN_USE', `the machine is in use${inUseDetail(rules, seen)}: ${less}`) }
+  }
   if (cores < 1) return { ...limited, reason: reason('SLOWED', fractionalCoreText(cores, capacity)) }
   return limited
 }

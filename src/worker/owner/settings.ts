@@ -55,14 +55,9 @@ function capsOf(
 /** Rejects conflicting settings, since guessing could offer more than the owner intended. */
 function checkContradictions(rules: OwnerRules, written: OwnerSettings): void {
   for (const what of ['cpu', 'memory'] as const) {
+    const why = 'more would be taken while you use the machine than while you do not'
     if (rules.inUse[what] > rules.idle[what])
-      throwConflict(
-        `inUse.${what}`,
-        rules.inUse[what],
-        `idle.${what}`,
-        rules.idle[what],
-        'more would be taken while you use the machine than while you do not'
-      )
+      throwConflict(`inUse.${what}`, rules.inUse[what], `idle.${what}`, rules.idle[what], why)
   }
   if (written.whenInUse === 'pause' && written.inUse !== undefined)
     throwConflict('whenInUse', 'pause', 'inUse', written.inUse, 'caps have no effect while paused')
