@@ -14,7 +14,10 @@ export function both<T, U>([a, b]: Both<T>, map: (one: T) => U): Both<U> {
   return [map(a), map(b)]
 }
 
-export type FileDifference = Omit<Difference, 'file'>
+export interface FileDifference extends Omit<Difference, 'file'> {
+  /** of differing text, where `numberLine` is not set; `compareDatedText` removes it, so it is in no report */
+  readonly line?: number
+}
 
 /** A column whose numbers differ. */
 export interface MeasuredColumn {
@@ -66,11 +69,18 @@ export class Mismatch extends Error {
     place: string,
     expected: string | number | undefined,
     actual: string | number | undefined,
-    severity: DifferenceSeverity = 'different'
+    severity: DifferenceSeverity = 'different',
+    line?: number
   ) {
     super(place)
     const show = (value: typeof expected): string => (value === undefined ? 'nothing' : String(value))
-    this.finding = { severity, place, expected: show(expected), actual: show(actual) }
+    this.finding = {
+      severity,
+      place,
+      expected: show(expected),
+      actual: show(actual),
+      ...(line !== undefined && { line })
+    }
   }
 }
 

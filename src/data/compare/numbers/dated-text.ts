@@ -8,9 +8,9 @@ type Filter = keyof typeof LINE_FILTERS
 
 /** Compares text. If a comment or a date differs, it also finds out whether the rest would be equal. */
 export async function compareDatedText(pair: FilePair): Promise<void> {
-  const { findings, columns } = await findingsOf(pair)
+  const { findings, lines, columns } = await findingsOf(pair)
   const [first] = findings
-  const format = pair.rule.through === undefined ? filterFor(pair.regions[0], findings) : undefined
+  const format = pair.rule.through === undefined ? filterFor(pair.regions[0], lines) : undefined
   if (first === undefined || format === undefined) {
     for (const column of columns) pair.measure(column)
     for (const finding of findings) pair.report(finding)
@@ -29,22 +29,32 @@ export async function compareDatedText(pair: FilePair): Promise<void> {
 
 const NAMES: Readonly<Record<Filter, string>> = { vcf: 'the header', comments: 'comments', dates: 'dated lines' }
 
-async function findingsOf(pair: FilePair): Promise<{ findings: FileDifference[]; columns: MeasuredColumn[] }> {
-  const findings: FileDifference[] = []
-  const columns: MeasuredColumn[] = []
+interface Findings {
+  readonly findings: FileDifference[]
+  /** the numbers of their lines */
+  readonly lines: Set<number>
+  readonly columns: MeasuredColumn[]
+}
+
+async function findingsOf(pair: FilePair): Promise<Findings> {
+  const found: Findings = { findings: [], lines: new Set(), columns: [] }
+  const report = ({ line, ...finding }: FileDifference): void => {
+    found.findings.push(finding)
+    const number = line ?? finding.numberLine
+    if (number !== undefined) found.lines.add(number)
+  }
   try {
-    await compareText({ ...pair, report: it => findings.push(it), measure: it => columns.push(it) })
+    await compareText({ ...pair, report, measure: it => found.columns.push(it) })
   } catch (error) {
     if (!(error instanceof Mismatch)) throw error
-    findings.push(error.finding)
+    report(error.finding)
   }
-  return { findings, columns }
+  return found
 }
 
 /** The filter that drops the line of a finding, and keeps the substance of the file. */
-function filterFor(region: Region, findings: readonly FileDifference[]): Filter | undefined {
-  if (findings.length === 0) return undefined
-  const wanted = new Set(findings.map(({ place }) => Number(/^line (\d+)/.exec(place)?.[1])))
+function filterFor(region: Region, wanted: ReadonlySet<number>): Filter | undefined {
+  if (wanted.size === 0) return undefined
   const filters = [region.text(0, 16) === '##fileformat=VCF' ? 'vcf' : 'comments', 'dates'] as const
   return filters.find(filter => {
     let [number, dropped, kept, isHit] = [0, 0, 0, false]

@@ -69,7 +69,7 @@ function walk({ regions, rule, report, demandsIdentity }: FilePair, syntax: Text
     }
     const byte = a.bytes[a.at] as number
     if (byte !== b.bytes[b.at] || a.at === a.end || b.at === b.end)
-      throw new Mismatch(`line ${line}`, a.excerpt(), b.excerpt(), severityAt(a, b))
+      throw new Mismatch(`line ${line}`, a.excerpt(), b.excerpt(), severityAt(a, b), line)
     a.at++
     b.at++
     syntax.onByte(byte)
