@@ -25,19 +25,13 @@ export class ApiRequestError extends Error {
   }
 }
 
-export const isSignedOut = (error: unknown): boolean =>
-  error instanceof ApiRequestError && error.code === 'NS_E_UNAUTHORIZED'
-export const isNodeUnreachable = (error: unknown): boolean =>
-  error instanceof ApiRequestError && error.code === 'NS_E_NO_COORDINATOR'
-export const isForbidden = (error: unknown): boolean =>
-  error instanceof ApiRequestError && error.code === 'NS_E_FORBIDDEN'
+export const hasCode = (error: unknown, code: string): error is ApiRequestError =>
+  error instanceof ApiRequestError && error.code === code
 
-/** Whether the requested resource does not exist. */
+export const isSignedOut = (error: unknown): boolean => hasCode(error, 'NS_E_UNAUTHORIZED')
+export const isNodeUnreachable = (error: unknown): boolean => hasCode(error, 'NS_E_NO_COORDINATOR')
 export const isNotFoundError = (error: unknown): boolean =>
-  error instanceof ApiRequestError && ['NS_E_JOB_UNKNOWN', 'NS_E_USAGE'].includes(error.code)
-
-export const isWithoutChunks = (error: unknown): boolean =>
-  error instanceof ApiRequestError && error.code === 'NS_E_NO_CHUNKS'
+  hasCode(error, 'NS_E_JOB_UNKNOWN') || hasCode(error, 'NS_E_USAGE')
 
 async function send(method: string, path: string, init: RequestInit = {}): Promise<Response> {
   const headers = new Headers(init.headers)
@@ -68,7 +62,7 @@ function jsonBody(body: unknown): RequestInit {
 
 /** Sends a JSON request. Failures throw a `ApiRequestError` with a code and a remedy. */
 export async function requestApi<T>(method: string, path: string, body?: unknown, signal?: AbortSignal): Promise<T> {
-  const response = await send(method, path, { ...(signal === undefined ? {} : { signal }), ...jsonBody(body) })
+  const response = await send(method, path, { signal, ...jsonBody(body) })
   const text = await response.text()
   return (text === '' ? undefined : JSON.parse(text)) as T
 }
@@ -133,14 +127,9 @@ export async function sendFile(file: File, onSent: (bytes: number) => void, sign
     request.upload.onprogress = ({ loaded }) => onSent(loaded)
     request.onload = () => {
       const response = JSON.parse(request.responseText) as SentFile & { error?: { code: string; message: string } }
+      const { message = 'the upload was rejected', code = 'NS_E_INTERNAL' } = response.error ?? {}
       if (request.status === 200) resolve({ path: file.name, sha256: response.sha256, size: response.size })
-      else
-        reject(
-          new ApiRequestError(
-            response.error?.message ?? 'the upload was rejected',
-            response.error?.code ?? 'NS_E_INTERNAL'
-          )
-        )
+      else reject(new ApiRequestError(message, code))
     }
     request.onerror = () =>
       reject(new ApiRequestError(`${file.name} could not be sent`, 'NS_E_NO_COORDINATOR', 'choose it again'))
@@ -152,7 +141,6 @@ export async function sendFile(file: File, onSent: (bytes: number) => void, sign
   })
 }
 
-/** Downloads a response as a file. */
 export async function downloadResponse(path: string, name: string): Promise<void> {
   saveBlob(await (await send('GET', path)).blob(), name)
 }
@@ -185,10 +173,20 @@ export async function redeemSignInLink(): Promise<void> {
   if (link === undefined) return
   history.replaceState(null, '', location.pathname)
   await signIn({ link }).catch(async (error: unknown) => {
-    if (!(error instanceof ApiRequestError) || error.code !== 'NS_E_USAGE') throw error
+    if (!hasCode(error, 'NS_E_USAGE')) throw error
     if (!confirm(`${error.message}. Change to that user?`)) return
     // Signing out fails if the cookie is gone.
     await signOut().catch(() => localStorage.removeItem(PROOF))
     await signIn({ link })
+  })
+}
+
+/** @param failure the message of the error */
+export async function dataUrlOf(blob: Blob, failure: string): Promise<string> {
+  return await new Promise((resolve, reject) => {
+    const reader = new FileReader()
+    reader.onload = () => resolve(reader.result as string)
+    reader.onerror = () => reject(new Error(failure))
+    reader.readAsDataURL(blob)
   })
 }

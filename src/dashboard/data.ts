@@ -34,7 +34,6 @@ export interface JsonSchema {
   readonly maximum?: number
   readonly properties?: Readonly<Record<string, JsonSchema>>
   readonly required?: readonly string[]
-  readonly items?: JsonSchema
   readonly anyOf?: readonly JsonSchema[]
   readonly const?: unknown
 }
@@ -60,7 +59,7 @@ export function useApiQuery<T>(path: string | undefined, everyMs?: number): UseQ
     queryKey: [path ?? ''],
     enabled: path !== undefined,
     queryFn: async ({ signal }) => await requestApi<T>('GET', path ?? '', undefined, signal),
-    ...(everyMs === undefined ? {} : { refetchInterval: everyMs })
+    refetchInterval: everyMs
   })
 }
 

@@ -1,15 +1,12 @@
 import type { JobView } from '../model/job.ts'
 import type { ListedJob } from './data.ts'
 
-/** Formatting of numbers, times and states. */
-
 const whole = new Intl.NumberFormat('en', { maximumFractionDigits: 0 })
 
 export const count = (value: number): string => whole.format(value)
 
 /** `3 machines`, `1 machine`. */
-export const countOf = (value: number, noun: string, plural = `${noun}s`): string =>
-  `${count(value)} ${value === 1 ? noun : plural}`
+export const countOf = (value: number, noun: string): string => `${count(value)} ${noun}${value === 1 ? '' : 's'}`
 
 /** Two or three significant digits: 0.0028, 1.4, 320. */
 export function short(value: number): string {

@@ -1,14 +1,14 @@
 import { Button, Stack, Switch, Text } from '@mantine/core'
 import { Box, Play } from 'lucide-react'
 import { Link } from 'wouter'
-import { requestApi, ApiRequestError } from '../connection.ts'
+import { hasCode, requestApi } from '../connection.ts'
 import { type CatalogItem, useApiQuery, useOwnerLabel } from '../data.ts'
 import { act, showDone, showError } from '../parts/act.ts'
 import { chosenDirectory, droppedDirectory, packBlockUpload } from '../parts/block-upload.ts'
 import { DropArea } from '../parts/drop-files.tsx'
 import { DataTable } from '../parts/data-table.tsx'
 import { PageHead, Panel } from '../parts/shell.tsx'
-import { QueryView, Empty, sentence } from '../parts/states.tsx'
+import { Empty, LogBox, QueryView, sentence } from '../parts/states.tsx'
 import { PLATFORM_LABELS } from '../format.ts'
 
 const KINDS = { app: 'App', partitioner: 'Partitioner', assembler: 'Assembler' } as const
@@ -16,9 +16,8 @@ const KINDS = { app: 'App', partitioner: 'Partitioner', assembler: 'Assembler' }
 export function AppsPage() {
   const apps = useApiQuery<{ apps: readonly CatalogItem[] }>('/v1/dev/apps?limit=1000')
   const engines = useApiQuery<{ engines: readonly CatalogItem[] }>('/v1/dev/engines?limit=1000')
-  const [builtin, pushed] = [true, false].map(isBuiltin =>
-    (engines.data?.engines ?? []).filter(({ platform }) => (platform === 'builtin') === isBuiltin)
-  )
+  const all = engines.data?.engines ?? []
+  const pushed = all.filter(({ platform }) => platform !== 'builtin')
   return (
     <>
       <PageHead
@@ -33,11 +32,11 @@ export function AppsPage() {
       <Stack gap="lg">
         <DropBlock />
         <Panel title="Yours">
-          <QueryView of={apps}>{({ apps: all }) => <Blocks blocks={[...all, ...(pushed ?? [])]} />}</QueryView>
+          <QueryView of={apps}>{data => <Blocks blocks={[...data.apps, ...pushed]} />}</QueryView>
         </Panel>
         <div className="pair">
-          <BuiltIn title="Built-in partitioners" engines={builtin} kind="partitioner" />
-          <BuiltIn title="Built-in assemblers" engines={builtin} kind="assembler" />
+          <BuiltIn engines={all} kind="partitioner" />
+          <BuiltIn engines={all} kind="assembler" />
         </div>
       </Stack>
     </>
@@ -62,7 +61,7 @@ function DropBlock() {
       await requestApi('POST', path, isUnisolated ? { data } : { data, untrustedFolder: name }).then(
         () => showDone(done),
         async (error: unknown) => {
-          if (!(error instanceof ApiRequestError) || error.code !== 'NS_E_ISOLATION') showError(error)
+          if (!hasCode(error, 'NS_E_ISOLATION')) showError(error)
           else if (isTrusted(error.message)) await act('POST', path, done, { data })
         }
       )
@@ -164,24 +163,16 @@ function Blocks({ blocks }: { blocks: readonly CatalogItem[] }) {
   )
 }
 
-interface BuiltInProps {
-  readonly title: string
-  readonly engines?: readonly CatalogItem[] | undefined
-  readonly kind: CatalogItem['type']
-}
-
-const BuiltIn = ({ title, engines = [], kind }: BuiltInProps) => (
-  <Panel title={title}>
+const BuiltIn = ({ engines, kind }: { engines: readonly CatalogItem[]; kind: CatalogItem['type'] }) => (
+  <Panel title={`Built-in ${kind}s`}>
     {engines
-      .filter(({ type }) => type === kind)
+      .filter(({ type, platform }) => type === kind && platform === 'builtin')
       .map(({ name, description, help }) => (
         <details key={name} className="engine">
           <summary>
             <b>{name}</b> {description}
           </summary>
-          <pre className="log" tabIndex={0} aria-label={`Help of ${name}`}>
-            {help}
-          </pre>
+          <LogBox label={`Help of ${name}`}>{help}</LogBox>
         </details>
       ))}
   </Panel>

@@ -9,7 +9,7 @@ import { useLiveState } from '../live.ts'
 import { AddMachineButton } from '../parts/add-machine.tsx'
 import { machineStatusLabel, MachineGrid, nameOf } from '../parts/machine-grid.tsx'
 import { JobProgressBar, JobStateBadge, State } from '../parts/job-state.tsx'
-import { DataTable } from '../parts/data-table.tsx'
+import { DataTable, RowLink } from '../parts/data-table.tsx'
 import { PageHead, Panel } from '../parts/shell.tsx'
 import { FailureNotice, MutedText, sentence, LoadingIndicator } from '../parts/states.tsx'
 import {
@@ -25,7 +25,7 @@ import {
   stateOf,
   type Tone
 } from '../format.ts'
-import { type JobListResponse, useFilteredJobs, useJobColumns } from './jobs/jobs.tsx'
+import { type JobListResponse, useFilteredJobs, useJobTable } from './jobs/jobs.tsx'
 import type { Finding } from '../../model/findings.ts'
 
 const RateChart = lazy(async () => ({ default: (await import('../parts/rate-chart.tsx')).RateChart }))
@@ -44,7 +44,7 @@ export function HomePage() {
   const list = useApiQuery<JobListResponse>('/v1/computing/jobs?brief=true&limit=6')
   const open = useFilteredJobs(OPEN)
   const { jobs: live, machines: seen, rates } = useLiveState()
-  const columns = useJobColumns()
+  const table = useJobTable()
   const findings = useApiQuery<{ problems?: Finding[] }>('/v1/computing/status', STATUS_POLL_MS).data?.problems ?? []
   if (list.data === undefined) return list.error === null ? <LoadingIndicator /> : <FailureNotice error={list.error} />
   const jobs = list.data.data.map(job => live.get(job.id) ?? job)
@@ -74,9 +74,7 @@ export function HomePage() {
                 <div key={href + title} className="attention">
                   <State tone={tone}>{state}</State>
                   <div>
-                    <Link href={href} className="row-name">
-                      {title}
-                    </Link>
+                    <RowLink href={href}>{title}</RowLink>
                     <MutedText lineClamp={2}>{text}</MutedText>
                   </div>
                 </div>
@@ -110,20 +108,14 @@ export function HomePage() {
           {seen === undefined ? (
             <LoadingIndicator />
           ) : machines.length === 0 ? (
-            <NoMachines />
+            <MutedText>No machine has joined yet. Add the first one: jobs wait until there is one.</MutedText>
           ) : (
             <MachineGrid machines={machines} />
           )}
         </Panel>
         {jobs.length > 0 && (
           <Panel title="Latest jobs" aside={<Link href="/jobs">All jobs</Link>}>
-            <DataTable
-              label="Latest jobs"
-              rows={jobs}
-              columns={columns}
-              idOf={job => job.id}
-              href={job => `/jobs/${job.id}`}
-            />
+            <DataTable label="Latest jobs" rows={jobs} {...table} />
           </Panel>
         )}
       </Stack>
@@ -149,9 +141,7 @@ function RunningJob({ job }: { job: ListedJob }) {
   return (
     <div>
       <Group justify="space-between" wrap="nowrap" mb={8}>
-        <Link href={`/jobs/${job.id}`} className="row-name">
-          {job.name}
-        </Link>
+        <RowLink href={`/jobs/${job.id}`}>{job.name}</RowLink>
         <JobStateBadge job={job} />
       </Group>
       <JobProgressBar job={job} />
@@ -244,7 +234,3 @@ function Welcome() {
     </section>
   )
 }
-
-const NoMachines = () => (
-  <MutedText>No machine has joined yet. Add the first one: jobs wait until there is one.</MutedText>
-)

@@ -1,13 +1,14 @@
 import { Button, Group, Modal, PasswordInput, Select, Stack, Text, TextInput } from '@mantine/core'
 import { KeyRound, Lock } from 'lucide-react'
 import { useState } from 'react'
+import { useInputState } from '@mantine/hooks'
 import type { KeyView, SecretView } from '../../api/routes/accounts.ts'
 import { apiUrl } from '../connection.ts'
 import { useApiQuery, useMe } from '../data.ts'
 import { act } from '../parts/act.ts'
 import { Command, quotedForPasting } from '../parts/command.tsx'
 import { DialogButton, DialogForm } from '../parts/dialog.tsx'
-import { DataTable } from '../parts/data-table.tsx'
+import { type Column, DataTable } from '../parts/data-table.tsx'
 import { PageHead, Panel } from '../parts/shell.tsx'
 import { QueryView, Empty, Notice, MutedText } from '../parts/states.tsx'
 import { moment, since } from '../format.ts'
@@ -34,6 +35,15 @@ export function KeysPage() {
   )
 }
 
+function actionColumn<T>(verb: string, nameOf: (row: T) => string, action: (row: T) => unknown): Column<T> {
+  const show = (row: T) => (
+    <Button size="compact-xs" variant="default" aria-label={`${verb} ${nameOf(row)}`} onClick={() => action(row)}>
+      {verb}
+    </Button>
+  )
+  return { title: verb, isNumber: true, show }
+}
+
 const LIFETIMES = [
   { value: '7', label: 'a week' },
   { value: '90', label: 'three months' },
@@ -43,16 +53,12 @@ const LIFETIMES = [
 
 export function KeyList({ userId }: { userId: string }) {
   const keys = useApiQuery<{ apiKeys: readonly KeyView[] }>('/v1/auth/api_keys?everybody=true')
-  const [name, setName] = useState('')
+  const [name, setName] = useInputState('')
   const [days, setDays] = useState<string | null>('90')
   const [made, setMade] = useState<string>()
   const make = async (): Promise<void> => {
-    const expiresIn = days === '0' ? {} : { expiresIn: Number(days) * 86_400 }
-    const response = await act<{ apiKey: string }>('POST', '/v1/auth/api_key', `The key ${name} was created`, {
-      name,
-      userId,
-      ...expiresIn
-    })
+    const key = { name, userId, expiresIn: days === '0' ? undefined : Number(days) * 86_400 }
+    const response = await act<{ apiKey: string }>('POST', '/v1/auth/api_key', `The key ${name} was created`, key)
     setMade(response?.apiKey)
     setName('')
   }
@@ -61,32 +67,21 @@ export function KeyList({ userId }: { userId: string }) {
       <QueryView of={keys}>
         {({ apiKeys }) => {
           const own = apiKeys.filter(key => key.userId === userId && !key.revoked)
-          if (own.length === 0) return <MutedText>There is no key yet.</MutedText>
           return (
             <DataTable
               label="Keys"
               rows={own}
+              empty={<MutedText>There is no key yet.</MutedText>}
               idOf={({ id }) => id}
               columns={[
                 { title: 'Key', show: key => key.name },
                 { title: 'Created', isExtra: true, show: ({ issuedAt }) => since(issuedAt) },
                 { title: 'Expires', show: ({ expiresAt }) => (expiresAt === null ? 'never' : moment(expiresAt)) },
-                {
-                  title: 'Revoke',
-                  isNumber: true,
-                  show: key => (
-                    <Button
-                      size="compact-xs"
-                      variant="default"
-                      aria-label={`Revoke the key ${key.name}`}
-                      onClick={() =>
-                        void act('POST', `/v1/auth/api_keys/${key.id}/revoke`, `The key ${key.name} was revoked`)
-                      }
-                    >
-                      Revoke
-                    </Button>
-                  )
-                }
+                actionColumn(
+                  'Revoke',
+                  key => `the key ${key.name}`,
+                  key => act('POST', `/v1/auth/api_keys/${key.id}/revoke`, `The key ${key.name} was revoked`)
+                )
               ]}
             />
           )
@@ -99,7 +94,7 @@ export function KeyList({ userId }: { userId: string }) {
             placeholder="What uses it, such as laptop"
             flex="1 1 180px"
             value={name}
-            onChange={event => setName(event.currentTarget.value)}
+            onChange={setName}
           />
           <Select label="Valid for" data={LIFETIMES} value={days} onChange={setDays} allowDeselect={false} w={160} />
           <Button type="submit" variant="default" disabled={name.trim() === ''} leftSection={<KeyRound size={15} />}>
@@ -172,20 +167,11 @@ function Secrets() {
               columns={[
                 { title: 'Name', show: ({ id }) => id },
                 { title: 'Type', show: ({ secretType }) => secretType },
-                {
-                  title: 'Delete',
-                  isNumber: true,
-                  show: ({ id, secretType }) => (
-                    <Button
-                      size="compact-xs"
-                      variant="default"
-                      aria-label={`Delete ${id}`}
-                      onClick={() => void act('DELETE', `/v1/auth/secrets/${secretType}/${id}`, `${id} was deleted`)}
-                    >
-                      Delete
-                    </Button>
-                  )
-                }
+                actionColumn(
+                  'Delete',
+                  ({ id }) => id,
+                  ({ id, secretType }) => act('DELETE', `/v1/auth/secrets/${secretType}/${id}`, `${id} was deleted`)
+                )
               ]}
             />
           )
@@ -196,10 +182,10 @@ function Secrets() {
 }
 
 function NewSecret({ onDone }: { onDone: () => void }) {
-  const [id, setId] = useState('')
+  const [id, setId] = useInputState('')
   const [secretType, setType] = useState<string | null>('s3')
-  const [accessKey, setAccessKey] = useState('')
-  const [secretKey, setSecretKey] = useState('')
+  const [accessKey, setAccessKey] = useInputState('')
+  const [secretKey, setSecretKey] = useInputState('')
   const [endpoint, setEndpoint] = useState('')
   const store = async (): Promise<void> => {
     const isOwnServer = secretType === 's3' && endpoint !== ''
@@ -208,16 +194,10 @@ function NewSecret({ onDone }: { onDone: () => void }) {
   }
   return (
     <DialogForm verb="Store" isReady={id !== '' && secretKey !== ''} onSend={store}>
-      <TextInput label="Name" required value={id} onChange={event => setId(event.currentTarget.value)} />
+      <TextInput label="Name" required value={id} onChange={setId} />
       <Select label="Type" data={TYPES} value={secretType} onChange={setType} allowDeselect={false} />
-      <TextInput label="Access key" value={accessKey} onChange={event => setAccessKey(event.currentTarget.value)} />
-      <PasswordInput
-        label="Secret key"
-        required
-        autoComplete="off"
-        value={secretKey}
-        onChange={event => setSecretKey(event.currentTarget.value)}
-      />
+      <TextInput label="Access key" value={accessKey} onChange={setAccessKey} />
+      <PasswordInput label="Secret key" required autoComplete="off" value={secretKey} onChange={setSecretKey} />
       {secretType === 's3' && (
         <TextInput
           label="Endpoint"

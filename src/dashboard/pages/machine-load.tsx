@@ -5,8 +5,7 @@ import type { LoadSample } from '../../model/machine-load.ts'
 import { useApiQuery } from '../data.ts'
 import { useLiveState } from '../live.ts'
 import { RateChart } from '../parts/rate-chart.tsx'
-import { DataTable } from '../parts/data-table.tsx'
-import { Panel, Section } from '../parts/shell.tsx'
+import { Panel, Section, TitledTable } from '../parts/shell.tsx'
 import { QueryView, MutedText } from '../parts/states.tsx'
 import { count, countOf, duration, memory, shortId } from '../format.ts'
 
@@ -16,32 +15,27 @@ const POLL_MS = 3000
 export function LoadPanels({ machine }: { machine: MachineView }) {
   const activity = useApiQuery<MachineActivity>(`/v1/computing/machines/${machine.peer}/load`, POLL_MS)
   const { jobs } = useLiveState()
-  const running = activity.data?.running ?? []
   return (
     <>
       <Panel title="Load">
         <QueryView of={activity}>{({ samples }) => <Charts samples={samples} slots={machine.slots} />}</QueryView>
       </Panel>
-      {running.length > 0 && (
-        <Panel title="Running now">
-          <DataTable
-            label="Running now"
-            rows={running}
-            idOf={({ jobId, chunk }) => `${jobId}/${chunk}`}
-            columns={[
-              {
-                title: 'Job',
-                show: ({ jobId }) => <Link href={`/jobs/${jobId}`}>{jobs.get(jobId)?.run?.name || shortId(jobId)}</Link>
-              },
-              {
-                title: 'Task',
-                show: ({ jobId, chunk }) => <Link href={`/jobs/${jobId}?chunk=${chunk}`}>{count(chunk)}</Link>
-              },
-              { title: 'Running for', isNumber: true, show: ({ runningMs }) => duration(runningMs) }
-            ]}
-          />
-        </Panel>
-      )}
+      <TitledTable
+        title="Running now"
+        rows={activity.data?.running ?? []}
+        idOf={({ jobId, chunk }) => `${jobId}/${chunk}`}
+        columns={[
+          {
+            title: 'Job',
+            show: ({ jobId }) => <Link href={`/jobs/${jobId}`}>{jobs.get(jobId)?.run?.name || shortId(jobId)}</Link>
+          },
+          {
+            title: 'Task',
+            show: ({ jobId, chunk }) => <Link href={`/jobs/${jobId}?chunk=${chunk}`}>{count(chunk)}</Link>
+          },
+          { title: 'Running for', isNumber: true, show: ({ runningMs }) => duration(runningMs) }
+        ]}
+      />
     </>
   )
 }

@@ -11,8 +11,8 @@ import { act } from '../parts/act.ts'
 import { AddMachineButton } from '../parts/add-machine.tsx'
 import { machineStatusLabel, MachineGrid, sortMachines, nameOf } from '../parts/machine-grid.tsx'
 import { State } from '../parts/job-state.tsx'
-import { type Column, DataTable } from '../parts/data-table.tsx'
-import { Facts, StatTile, NotFoundPage, PageHead, Panel } from '../parts/shell.tsx'
+import { type Column, DataTable, RowLink } from '../parts/data-table.tsx'
+import { Facts, NotFoundPage, PageHead, Panel, StatTile, TitledTable } from '../parts/shell.tsx'
 import { Empty, LoadingIndicator, Notice, QueryView, sentence } from '../parts/states.tsx'
 import { byc, count, countOf, memory, moment, PLATFORM_LABELS, since, type Tone } from '../format.ts'
 import { LoadPanels } from './machine-load.tsx'
@@ -35,14 +35,7 @@ function MachineState({ machine }: { machine: MachineView }) {
 }
 
 const columnsFor = (isOwner: boolean): readonly Column<MachineView>[] => [
-  {
-    title: 'Machine',
-    show: machine => (
-      <Link href={`/machines/${machine.peer}`} className="row-name">
-        {nameOf(machine)}
-      </Link>
-    )
-  },
+  { title: 'Machine', show: machine => <RowLink href={`/machines/${machine.peer}`}>{nameOf(machine)}</RowLink> },
   { title: 'State', show: machine => <MachineState machine={machine} />, width: 140 },
   {
     title: 'Owner',
@@ -187,127 +180,115 @@ function byName(passes: MachineRecord['passes']): readonly (readonly [app: strin
 export function MachinePage({ peer }: { peer: string }) {
   const record = useApiQuery<MachineRecord>(`/v1/computing/machines/${encodeURIComponent(peer)}`, 5000)
   const live = useLiveState().machines?.get(peer)
-  const { isAdmin } = useMe()
   if (isNotFoundError(record.error)) return <NotFoundPage what="machine" href="/machines" place="All machines" />
+  return <QueryView of={record}>{known => <MachineDetails {...known} machine={live ?? known.machine} />}</QueryView>
+}
+
+function MachineDetails({ machine, passes, incidents }: MachineRecord) {
+  const { isAdmin } = useMe()
   return (
-    <QueryView of={record}>
-      {({ machine: known, passes, incidents }) => {
-        const machine = live ?? known
-        const name = nameOf(machine)
-        return (
-          <>
-            <PageHead
-              title={name}
-              about={
-                <Group gap="xs">
-                  <MachineState machine={machine} />
-                  {machineStatusLabel(machine) !== stateOf(machine)[0] && (
-                    <Text size="sm">{machineStatusLabel(machine)}</Text>
-                  )}
-                </Group>
-              }
-              commands={{
-                Details: `nightshift node describe ${shortPeer(machine.peer)}`,
-                'Mark as own': `nightshift node own ${shortPeer(machine.peer)}`,
-                'Unmark as own': `nightshift node own ${shortPeer(machine.peer)} --remove`,
-                Pardon: `nightshift node pardon ${shortPeer(machine.peer)}`,
-                Dismiss: `nightshift node dismiss ${shortPeer(machine.peer)}`,
-                Reinstate: `nightshift node dismiss ${shortPeer(machine.peer)} --remove`
-              }}
-            >
-              {isAdmin && <Actions machine={machine} />}
-            </PageHead>
-            <Stack gap="lg">
-              {machine.restrictions?.map((restriction, i) => (
-                <Notice key={i} tone={restriction.reason.code === 'BANNED' ? 'bad' : 'waiting'}>
-                  {sentence(describeRestriction(restriction))}
-                </Notice>
-              ))}
-              {!machine.connected && !machine.banned && (
-                <Panel title="Offline">
-                  <Text size="sm">
-                    Last seen {since(machine.since)}. Check its power and network, and run{' '}
-                    <code>nightshift doctor</code> on it for a diagnosis. Its unfinished chunks went to other machines.
-                  </Text>
-                </Panel>
-              )}
-              {machine.refusal !== undefined && (
-                <Panel title="Why it declines work">
-                  <Text size="sm">{sentence(machine.refusal.text)}</Text>
-                </Panel>
-              )}
-              <Panel>
-                <div className="figures">
-                  <StatTile name="Running" of={count(machine.slots)}>
-                    {count(machine.running)}
-                  </StatTile>
-                  <StatTile name="Queued">{count(machine.queued)}</StatTile>
-                  <StatTile name="Accepted results">{count(machine.accepted)}</StatTile>
-                  <StatTile name="Wrong results">{count(machine.strikes)}</StatTile>
-                  <StatTile name={machine.own ? 'Worked for you' : 'Earned'}>{byc(machine.earned)}</StatTile>
-                </div>
-              </Panel>
-              {machine.connected && <LoadPanels machine={machine} />}
-              <Panel title="Resources">
-                <Facts
-                  facts={{
-                    ...(publicNamesText(machine) === '' ? {} : { 'Public name': publicNamesText(machine) }),
-                    Version: versionText(machine) || 'not known',
-                    CPU: `${machine.cpuModel || 'not known'}, ${countOf(machine.cores, 'core')}`,
-                    Memory: memory(machine.memoryMiB),
-                    Disk: memory(machine.diskMiB),
-                    ...(machine.gpus.length === 0 ? {} : { GPUs: machine.gpus.join(', ') }),
-                    Platforms:
-                      machine.platforms.map(platform => PLATFORM_LABELS[platform] ?? platform).join(', ') ||
-                      'nothing yet',
-                    Trust: machine.own
-                      ? 'your own machine'
-                      : machine.trusted
-                        ? 'allowlisted'
-                        : 'untrusted; results are verified',
-                    ...(machine.freeUntil === undefined ? {} : { 'Free until': moment(machine.freeUntil) }),
-                    Id: <code>{machine.peer}</code>
-                  }}
-                />
-              </Panel>
-              {Object.keys(passes).length > 0 && (
-                <Panel title="Results by app">
-                  <DataTable
-                    label="Apps"
-                    rows={byName(passes)}
-                    idOf={([app]) => app}
-                    columns={[
-                      { title: 'App', show: ([app]) => app },
-                      { title: 'Accepted results', isNumber: true, show: ([, times]) => count(times) }
-                    ]}
-                  />
-                </Panel>
-              )}
-              {incidents.length > 0 && (
-                <Panel title="Incidents">
-                  <DataTable
-                    label="Incidents"
-                    rows={incidents}
-                    idOf={incident => JSON.stringify(incident)}
-                    columns={[
-                      { title: 'Time', show: ({ at }) => moment(at), width: 140 },
-                      {
-                        title: 'Reason',
-                        show: ({ jobId, chunk, reason }) => (
-                          <>
-                            {sentence(reason.text)}{' '}
-                            <Link href={`/jobs/${jobId}`}>Chunk {count(chunk)} of this job</Link>
-                          </>
-                        )
-                      }
-                    ]}
-                  />
-                </Panel>
-              )}
-            </Stack>
-          </>
-        )
-      }}
-    </QueryView>
+    <>
+      <PageHead
+        title={nameOf(machine)}
+        about={
+          <Group gap="xs">
+            <MachineState machine={machine} />
+            {machineStatusLabel(machine) !== stateOf(machine)[0] && (
+              <Text size="sm">{machineStatusLabel(machine)}</Text>
+            )}
+          </Group>
+        }
+        commands={{
+          Details: `nightshift node describe ${shortPeer(machine.peer)}`,
+          'Mark as own': `nightshift node own ${shortPeer(machine.peer)}`,
+          'Unmark as own': `nightshift node own ${shortPeer(machine.peer)} --remove`,
+          Pardon: `nightshift node pardon ${shortPeer(machine.peer)}`,
+          Dismiss: `nightshift node dismiss ${shortPeer(machine.peer)}`,
+          Reinstate: `nightshift node dismiss ${shortPeer(machine.peer)} --remove`
+        }}
+      >
+        {isAdmin && <Actions machine={machine} />}
+      </PageHead>
+      <Stack gap="lg">
+        {machine.restrictions?.map((restriction, i) => (
+          <Notice key={i} tone={restriction.reason.code === 'BANNED' ? 'bad' : 'waiting'}>
+            {sentence(describeRestriction(restriction))}
+          </Notice>
+        ))}
+        {!machine.connected && !machine.banned && (
+          <Panel title="Offline">
+            <Text size="sm">
+              Last seen {since(machine.since)}. Check its power and network, and run <code>nightshift doctor</code> on
+              it for a diagnosis. Its unfinished chunks went to other machines.
+            </Text>
+          </Panel>
+        )}
+        {machine.refusal !== undefined && (
+          <Panel title="Why it declines work">
+            <Text size="sm">{sentence(machine.refusal.text)}</Text>
+          </Panel>
+        )}
+        <Panel>
+          <div className="figures">
+            <StatTile name="Running" of={count(machine.slots)}>
+              {count(machine.running)}
+            </StatTile>
+            <StatTile name="Queued">{count(machine.queued)}</StatTile>
+            <StatTile name="Accepted results">{count(machine.accepted)}</StatTile>
+            <StatTile name="Wrong results">{count(machine.strikes)}</StatTile>
+            <StatTile name={machine.own ? 'Worked for you' : 'Earned'}>{byc(machine.earned)}</StatTile>
+          </div>
+        </Panel>
+        {machine.connected && <LoadPanels machine={machine} />}
+        <Panel title="Resources">
+          <Facts
+            facts={{
+              'Public name': publicNamesText(machine) || undefined,
+              Version: versionText(machine) || 'not known',
+              CPU: `${machine.cpuModel || 'not known'}, ${countOf(machine.cores, 'core')}`,
+              Memory: memory(machine.memoryMiB),
+              Disk: memory(machine.diskMiB),
+              GPUs: machine.gpus.length === 0 ? undefined : machine.gpus.join(', '),
+              Platforms:
+                machine.platforms.map(platform => PLATFORM_LABELS[platform] ?? platform).join(', ') || 'nothing yet',
+              Trust: machine.own
+                ? 'your own machine'
+                : machine.trusted
+                  ? 'allowlisted'
+                  : 'untrusted; results are verified',
+              'Free until': machine.freeUntil === undefined ? undefined : moment(machine.freeUntil),
+              Id: <code>{machine.peer}</code>
+            }}
+          />
+        </Panel>
+        <TitledTable
+          title="Results by app"
+          label="Apps"
+          rows={byName(passes)}
+          idOf={([app]) => app}
+          columns={[
+            { title: 'App', show: ([app]) => app },
+            { title: 'Accepted results', isNumber: true, show: ([, times]) => count(times) }
+          ]}
+        />
+
+        <TitledTable
+          title="Incidents"
+          rows={incidents}
+          idOf={incident => JSON.stringify(incident)}
+          columns={[
+            { title: 'Time', show: ({ at }) => moment(at), width: 140 },
+            {
+              title: 'Reason',
+              show: ({ jobId, chunk, reason }) => (
+                <>
+                  {sentence(reason.text)} <Link href={`/jobs/${jobId}`}>Chunk {count(chunk)} of this job</Link>
+                </>
+              )
+            }
+          ]}
+        />
+      </Stack>
+    </>
   )
 }

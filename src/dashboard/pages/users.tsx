@@ -21,6 +21,7 @@ const nameOf = ({ id, displayName }: UserView): string => (id === 'local' ? 'You
 export function PeoplePage() {
   const people = useApiQuery<{ users: readonly UserView[] }>('/v1/auth/users', 10_000)
   const [shown, setShown] = useState<string>()
+  const opened = people.data?.users.find(({ id }) => id === shown)
   const columns: readonly Column<UserView>[] = [
     {
       title: 'Name',
@@ -60,39 +61,33 @@ export function PeoplePage() {
           'Create their API key': 'nightshift key create laptop --user ada'
         }}
       >
-        <AddUser />
+        <DialogButton label="Add a user" leftSection={<UserPlus size={16} />}>
+          {close => <NewUser onDone={close} />}
+        </DialogButton>
       </PageHead>
       <Panel>
         <QueryView of={people}>
           {({ users }) => (
-            <>
-              <DataTable
-                label="Users"
-                rows={users}
-                columns={columns}
-                idOf={({ id }) => id}
-                onOpen={({ id }) => setShown(id)}
-              />
-              <UserDrawer user={users.find(({ id }) => id === shown)} onClose={() => setShown(undefined)} />
-            </>
+            <DataTable
+              label="Users"
+              rows={users}
+              columns={columns}
+              idOf={({ id }) => id}
+              onOpen={({ id }) => setShown(id)}
+            />
           )}
         </QueryView>
+        <Drawer
+          opened={opened !== undefined}
+          onClose={() => setShown(undefined)}
+          position="right"
+          size="lg"
+          title={opened === undefined ? '' : nameOf(opened)}
+        >
+          {opened !== undefined && <UserDetails key={opened.id} user={opened} />}
+        </Drawer>
       </Panel>
     </>
-  )
-}
-
-function UserDrawer({ user, onClose }: { user: UserView | undefined; onClose: () => void }) {
-  return (
-    <Drawer
-      opened={user !== undefined}
-      onClose={onClose}
-      position="right"
-      size="lg"
-      title={user === undefined ? '' : nameOf(user)}
-    >
-      {user !== undefined && <UserDetails key={user.id} user={user} />}
-    </Drawer>
   )
 }
 
@@ -104,7 +99,7 @@ function UserDetails({ user }: { user: UserView }) {
         {Object.keys(user.spent).length === 0 ? (
           <MutedText>Nothing so far.</MutedText>
         ) : (
-          <Bars label="Cost by month" bars={lastMonths(6, month => Number(user.spent[month] ?? 0), chips)} />
+          <Bars label="Cost by month" bars={lastMonths(6, month => Number(user.spent[month] ?? 0))} format={chips} />
         )}
       </Section>
       <AmountForm
@@ -161,14 +156,6 @@ function AmountForm({ label, description, first, verb, onSend }: AmountFormProps
         </Button>
       </Group>
     </Form>
-  )
-}
-
-function AddUser() {
-  return (
-    <DialogButton label="Add a user" leftSection={<UserPlus size={16} />}>
-      {close => <NewUser onDone={close} />}
-    </DialogButton>
   )
 }
 

@@ -1,5 +1,6 @@
 import { createTar } from 'nanotar'
 import { isHiddenInApp } from '../../model/app-files.ts'
+import { dataUrlOf } from '../connection.ts'
 
 /** Size limit for packing in the browser. Larger directories need the CLI. */
 const MAX_BYTES = 64 * 1024 * 1024
@@ -71,15 +72,6 @@ export async function packBlockUpload(all: readonly DirectoryFile[]): Promise<Pa
       files.map(async ({ path, file }) => ({ name: path, data: new Uint8Array(await file.arrayBuffer()) }))
     )
   )
-  return { kind, data: await base64(tar), leftOut }
-}
-
-async function base64(bytes: Uint8Array): Promise<string> {
-  const url = await new Promise<string>((resolve, reject) => {
-    const reader = new FileReader()
-    reader.onload = () => resolve(reader.result as string)
-    reader.onerror = () => reject(new Error('The directory could not be read'))
-    reader.readAsDataURL(new Blob([bytes as Uint8Array<ArrayBuffer>]))
-  })
-  return url.slice(url.indexOf(',') + 1)
+  const url = await dataUrlOf(new Blob([tar as Uint8Array<ArrayBuffer>]), 'The directory could not be read')
+  return { kind, data: url.slice(url.indexOf(',') + 1), leftOut }
 }

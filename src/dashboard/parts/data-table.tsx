@@ -2,6 +2,7 @@ import { useVirtualizer } from '@tanstack/react-virtual'
 import { ArrowDown, ArrowUp, ChevronsUpDown } from 'lucide-react'
 import { type ReactNode, useEffect, useRef } from 'react'
 import { navigate } from 'wouter/use-browser-location'
+import { Link } from 'wouter'
 
 export interface Column<T> {
   readonly title: string
@@ -20,11 +21,13 @@ export interface SortOrder {
   readonly descending: boolean
 }
 
-interface DataTableProps<T> {
+export interface DataTableProps<T> {
   readonly label: string
   readonly rows: readonly T[]
   readonly columns: readonly Column<T>[]
   readonly idOf: (row: T) => string | number
+  /** shown in place of a table without rows */
+  readonly empty?: ReactNode
   /** target of a row click; the first column must have a link for keyboard users */
   readonly href?: (row: T) => string
   readonly onOpen?: (row: T) => void
@@ -41,18 +44,12 @@ const VIRTUALIZE_THRESHOLD = 200
 const ROW_PX = 45
 
 /** A table of any length. */
-export function DataTable<T>({
-  label,
-  rows,
-  columns,
-  idOf,
-  href,
-  onOpen,
-  height,
-  order,
-  offset,
-  onSort
-}: DataTableProps<T>) {
+export function DataTable<T>({ empty, ...table }: DataTableProps<T>) {
+  return table.rows.length === 0 && empty !== undefined ? empty : <Rows {...table} />
+}
+
+function Rows<T>({ label, rows, columns, idOf, href, onOpen, height, ...sorting }: DataTableProps<T>) {
+  const { order, offset, onSort } = sorting
   const box = useRef<HTMLDivElement>(null)
   useEffect(() => {
     box.current?.scrollTo({ top: 0 })
@@ -121,13 +118,7 @@ export function DataTable<T>({
   )
 }
 
-interface HeaderProps<T> {
-  readonly column: Column<T>
-  readonly order: SortOrder | undefined
-  readonly onSort: DataTableProps<T>['onSort']
-}
-
-function Header<T>({ column, order, onSort }: HeaderProps<T>) {
+function Header<T>({ column, order, onSort }: { column: Column<T> } & Pick<DataTableProps<T>, 'order' | 'onSort'>) {
   const { title, sortKey: key, isNumber = false, width } = column
   const current = order?.key === key ? order : undefined
   const Icon = current === undefined ? ChevronsUpDown : current.descending ? ArrowDown : ArrowUp
@@ -161,3 +152,8 @@ const Gap = ({ px }: { px: number }) =>
 
 const classOf = <T,>({ isNumber, isExtra }: Column<T>): string =>
   [isNumber === true ? 'right' : '', isExtra === true ? 'wide' : ''].join(' ').trim()
+
+/** The name of a row, as a link to its page. */
+export const RowLink = (link: { href: string; title?: string; children: ReactNode }) => (
+  <Link className="row-name" {...link} />
+)

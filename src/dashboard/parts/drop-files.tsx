@@ -40,13 +40,8 @@ export function DropArea({ icon, label, onDrop, children }: DropAreaProps) {
   )
 }
 
-interface DropFilesProps {
-  readonly files: readonly File[]
-  readonly onChange: (files: readonly File[]) => void
-  readonly label: string
-}
-
-export function DropFiles({ files, onChange, label }: DropFilesProps) {
+export function DropFiles({ files, onChange }: { files: readonly File[]; onChange: (files: readonly File[]) => void }) {
+  const label = 'Drop the input here'
   if (files.length === 0)
     return (
       <DropArea icon={<FileUp size={22} aria-hidden />} label={label} onDrop={dropped => onChange([...dropped.files])}>

@@ -1,6 +1,6 @@
 import { Button, Checkbox, Group, Stack, Text, TextInput } from '@mantine/core'
 import { useMutation } from '@tanstack/react-query'
-import { useState } from 'react'
+import { useInputState } from '@mantine/hooks'
 import type { InvitationView } from '../../service/invitations.ts'
 import { requestApi } from '../connection.ts'
 import { useApiQuery } from '../data.ts'
@@ -12,8 +12,8 @@ const PATH = '/v1/auth/invitations'
 /** Shows the newest valid invitation, or a form that makes the first. */
 export function InviteVolunteers({ isPrivate }: { isPrivate: boolean }) {
   const listed = useApiQuery<{ invitations: readonly InvitationView[] }>(PATH)
-  const [name, setName] = useState('')
-  const [web, setWeb] = useState(false)
+  const [name, setName] = useInputState('')
+  const [web, setWeb] = useInputState(false)
   const create = useMutation({
     mutationFn: async () => await requestApi<InvitationView>('POST', PATH, { name, web }),
     onSuccess: async () => await listed.refetch()
@@ -32,12 +32,7 @@ export function InviteVolunteers({ isPrivate }: { isPrivate: boolean }) {
         return valid === undefined ? (
           <Stack>
             <Group align="flex-end">
-              <TextInput
-                label="Name that volunteers see"
-                maxLength={64}
-                value={name}
-                onChange={event => setName(event.currentTarget.value)}
-              />
+              <TextInput label="Name that volunteers see" maxLength={64} value={name} onChange={setName} />
               <Button disabled={name.trim() === ''} loading={create.isPending} onClick={() => create.mutate()}>
                 Make an invitation
               </Button>
@@ -45,7 +40,7 @@ export function InviteVolunteers({ isPrivate }: { isPrivate: boolean }) {
             <Checkbox
               label="Serve a public page, where anyone can lend a browser tab"
               checked={web}
-              onChange={event => setWeb(event.currentTarget.checked)}
+              onChange={setWeb}
             />
             {create.error !== null && <FailureNotice error={create.error} />}
           </Stack>

@@ -4,7 +4,7 @@ import { shortPeer } from '../../model/labels.ts'
 import { useApiQuery } from '../data.ts'
 import { isSharedName, useLiveState } from '../live.ts'
 import type { MachineView } from '../../coordinator/reports/views.ts'
-import type { Column } from './data-table.tsx'
+import { type Column, RowLink } from './data-table.tsx'
 import { sentence } from './states.tsx'
 import { countOf, since } from '../format.ts'
 
@@ -48,9 +48,9 @@ export function MachineLink({ peer }: { peer: string }) {
   const machine = useLiveState().machines?.get(peer)
   if (machine === undefined) return <UnlistedMachine peer={peer} />
   return (
-    <Link href={`/machines/${peer}`} className="row-name" title={nameOf(machine)}>
+    <RowLink href={`/machines/${peer}`} title={nameOf(machine)}>
       {nameOf(machine)}
-    </Link>
+    </RowLink>
   )
 }
 

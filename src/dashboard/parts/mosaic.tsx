@@ -15,25 +15,20 @@ const COLOURS: Readonly<Record<Step, string>> = {
   failed: '--bad'
 }
 
-interface MosaicProps {
-  readonly chunks: ChunkSteps
-  readonly onOpen: (chunk: number) => void
-  /** maximum, in pixels */
-  readonly height?: number
-}
+const MAX_HEIGHT_PX = 260
 
 /** Every chunk of a job as a tile. A canvas draws 100,000 of them in a millisecond. */
-export function Mosaic({ chunks, onOpen, height = 260 }: MosaicProps) {
+export function Mosaic({ chunks, onOpen }: { chunks: ChunkSteps; onOpen: (chunk: number) => void }) {
   const { ref, width } = useElementSize()
   const canvas = useRef<HTMLCanvasElement>(null)
   const [at, setAt] = useState<number>()
   const { steps, version } = chunks
-  const grid = gridOf(steps.length, width, height)
+  const grid = gridOf(steps.length, width)
   const scheme = useComputedColorScheme()
   useEffect(() => {
     if (canvas.current !== null && grid.columns > 0) draw(canvas.current, steps, grid)
     // `steps` is mutated in place, hence `version`.
-  }, [version, width, height, scheme, steps.length])
+  }, [version, width, scheme, steps.length])
   const chunkAt = (event: React.MouseEvent): number | undefined => {
     const box = event.currentTarget.getBoundingClientRect()
     const column = Math.floor((event.clientX - box.left) / grid.size)
@@ -83,12 +78,12 @@ interface Grid {
 }
 
 /** The largest tiles with which all chunks fit. */
-function gridOf(chunks: number, width: number, height: number): Grid {
+function gridOf(chunks: number, width: number): Grid {
   if (width === 0 || chunks === 0) return { size: 1, columns: 0, rows: 0 }
   for (let size = 28; ; size -= size > 4 ? 1 : 0.5) {
     const columns = Math.floor(width / size)
     const rows = Math.ceil(chunks / columns)
-    if (rows * size <= height || size <= 1) return { size, columns, rows }
+    if (rows * size <= MAX_HEIGHT_PX || size <= 1) return { size, columns, rows }
   }
 }
 
@@ -111,12 +106,9 @@ function draw(canvas: HTMLCanvasElement, steps: Uint8Array, grid: Grid): void {
 /** Tiles up to this size have no gaps between them. */
 const SMALL_PX = 3
 
-function drawTiles(
-  context: CanvasRenderingContext2D,
-  steps: Uint8Array,
-  { size, columns }: Grid,
-  colours: readonly string[]
-): void {
+type Context = CanvasRenderingContext2D
+
+function drawTiles(context: Context, steps: Uint8Array, { size, columns }: Grid, colours: readonly string[]): void {
   const gap = size > 14 ? 3 : size > 6 ? 2 : 1
   // One path per colour is ten times faster than one call per tile.
   colours.forEach((colour, wanted) => {
@@ -134,7 +126,7 @@ function drawTiles(
 
 /** Draws one pixel per chunk and scales the image up; 100,000 chunks take a millisecond. */
 function drawPoints(
-  context: CanvasRenderingContext2D,
+  context: Context,
   steps: Uint8Array,
   { size, columns, rows }: Grid,
   colours: readonly string[]

@@ -2,7 +2,8 @@ import { Table } from '@mantine/core'
 import { useQuery } from '@tanstack/react-query'
 import { useEffect, useState } from 'react'
 import type { Result } from '../data.ts'
-import { QueryView, MutedText } from './states.tsx'
+import { LogBox, MutedText, QueryView } from './states.tsx'
+import { dataUrlOf } from '../connection.ts'
 
 type Kind = 'picture' | 'sound' | 'video' | 'table' | 'text'
 
@@ -49,19 +50,6 @@ export function Preview({ result }: { result: Result }) {
   )
 }
 
-/**
- * A data URL has an opaque origin. A blob URL shares the dashboard's, so an SVG opened in its own tab would run
- * scripts as the signed-in user.
- */
-async function dataUrlOf(blob: Blob): Promise<string> {
-  return await new Promise((resolve, reject) => {
-    const reader = new FileReader()
-    reader.onload = () => resolve(reader.result as string)
-    reader.onerror = () => reject(new Error('the image cannot be read'))
-    reader.readAsDataURL(blob)
-  })
-}
-
 function MediaPreview({ result, kind }: { result: Result; kind: Kind }) {
   const [url, setUrl] = useState<string>()
   const file = useQuery({
@@ -73,7 +61,9 @@ function MediaPreview({ result, kind }: { result: Result; kind: Kind }) {
       if (!response.ok) throw new Error(`${result.name} cannot be read`)
       const type = KINDS.find(([endings]) => endings.test(result.name))?.[2] ?? ''
       const blob = new Blob([await response.arrayBuffer()], { type })
-      return type === 'image/svg+xml' ? await dataUrlOf(blob) : blob
+      // A data URL has an opaque origin. A blob URL shares the dashboard's, so an SVG opened in its own tab would run
+      // scripts as the signed-in user.
+      return type === 'image/svg+xml' ? await dataUrlOf(blob, 'the image cannot be read') : blob
     }
   })
   useEffect(() => {
@@ -128,9 +118,7 @@ function TextPreview({ result, isTable }: { result: Result; isTable: boolean }) 
         isTable ? (
           <TablePreview text={data} isTabs={/\.tsv$/i.test(result.name)} />
         ) : (
-          <pre className="log" tabIndex={0} aria-label={result.name}>
-            {/\.json$/i.test(result.name) ? indented(data) : data}
-          </pre>
+          <LogBox label={result.name}>{/\.json$/i.test(result.name) ? indented(data) : data}</LogBox>
         )
       }
     </QueryView>
@@ -150,28 +138,11 @@ function indented(text: string): string {
 
 function TablePreview({ text, isTabs }: { text: string; isTabs: boolean }) {
   const whole = cells(text, isTabs ? '\t' : ',', MAX_ROWS + 1)
-  const [head = [], ...rows] = whole.map(row => row.slice(0, MAX_COLUMNS))
+  const [head = [], ...body] = whole.map(row => row.slice(0, MAX_COLUMNS))
   return (
     <>
       <div className="log" style={{ padding: 0 }} tabIndex={0} role="region" aria-label="Beginning of the table">
-        <Table stickyHeader striped withColumnBorders fz="xs">
-          <Table.Thead>
-            <Table.Tr>
-              {head.map((cell, i) => (
-                <Table.Th key={i}>{cell}</Table.Th>
-              ))}
-            </Table.Tr>
-          </Table.Thead>
-          <Table.Tbody>
-            {rows.map((row, i) => (
-              <Table.Tr key={i}>
-                {row.map((cell, k) => (
-                  <Table.Td key={k}>{cell}</Table.Td>
-                ))}
-              </Table.Tr>
-            ))}
-          </Table.Tbody>
-        </Table>
+        <Table stickyHeader striped withColumnBorders fz="xs" data={{ head, body }} />
       </div>
       {whole.some(row => row.length > MAX_COLUMNS) && (
         <MutedText mt="xs">Only the first {MAX_COLUMNS} columns are shown.</MutedText>

@@ -8,16 +8,15 @@ interface RateChartProps {
   readonly label: string
   /** times are Unix seconds */
   readonly data: readonly [times: readonly number[], values: readonly number[]]
-  readonly height?: number
   /** the top of the scale, unless a value exceeds it */
   readonly max?: number
 }
 
+const HEIGHT_PX = 130
 /** Minimum span of the time axis. */
 const MIN_SPAN_SECONDS = 120
 
-/** A time series chart. */
-export function RateChart({ label, data, height = 130, max }: RateChartProps) {
+export function RateChart({ label, data, max }: RateChartProps) {
   const { ref, width } = useElementSize()
   const box = useRef<HTMLDivElement>(null)
   const plot = useRef<uPlot>(null)
@@ -33,7 +32,7 @@ export function RateChart({ label, data, height = 130, max }: RateChartProps) {
     const made = new uPlot(
       {
         width,
-        height,
+        height: HEIGHT_PX,
         legend: { show: false },
         cursor: { show: false },
         padding: [8, 0, 0, 0],
@@ -58,10 +57,10 @@ export function RateChart({ label, data, height = 130, max }: RateChartProps) {
     )
     plot.current = made
     return () => made.destroy()
-  }, [width, height, max])
+  }, [width, max])
   useEffect(() => plot.current?.setData(data as unknown as uPlot.AlignedData), [data])
   return (
-    <div ref={ref} role="img" aria-label={`${label}: now ${short(data[1].at(-1) ?? 0)}`} style={{ height }}>
+    <div ref={ref} role="img" aria-label={`${label}: now ${short(data[1].at(-1) ?? 0)}`} style={{ height: HEIGHT_PX }}>
       <div ref={box} />
     </div>
   )

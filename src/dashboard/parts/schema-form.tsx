@@ -1,7 +1,6 @@
 import { Checkbox, JsonInput, NumberInput, Select, Stack, TextInput } from '@mantine/core'
 import { useState } from 'react'
 import type { JsonSchema } from '../data.ts'
-import { MutedText } from './states.tsx'
 
 export type Values = Readonly<Record<string, unknown>>
 
@@ -9,14 +8,12 @@ interface SchemaFormProps {
   readonly schema: JsonSchema | undefined
   readonly values: Values
   readonly onChange: (values: Values) => void
-  /** shown if the schema has no fields */
-  readonly nothing?: string
 }
 
 /** A form for the parameters that a schema.json describes. Fields that are left empty keep their default. */
-export function SchemaForm({ schema, values, onChange, nothing }: SchemaFormProps) {
+export function SchemaForm({ schema, values, onChange }: SchemaFormProps) {
   const fields = Object.entries(schema?.properties ?? {})
-  if (fields.length === 0) return nothing === undefined ? null : <MutedText>{nothing}</MutedText>
+  if (fields.length === 0) return null
   return (
     <Stack gap="sm">
       {fields.map(([name, field]) => (

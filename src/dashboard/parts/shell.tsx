@@ -20,6 +20,7 @@ import { role, signOut } from '../connection.ts'
 import { refresh } from '../data.ts'
 import { AsCommands } from './command.tsx'
 import { ErrorBoundary, Notice, MutedText } from './states.tsx'
+import { DataTable, type DataTableProps } from './data-table.tsx'
 
 export interface MenuEntry {
   readonly href: string
@@ -89,16 +90,11 @@ export function Shell({ menu, publicPage, who, line, children }: ShellProps) {
           </Text>
           <Group gap={2} wrap="nowrap">
             <SchemeButton />
-            <Tooltip label="Sign out">
-              <ActionIcon
-                variant="subtle"
-                color="gray"
-                aria-label="Sign out"
-                onClick={() => void signOut().then(async () => await refresh('/v1/'))}
-              >
-                <LogOut size={16} />
-              </ActionIcon>
-            </Tooltip>
+            <IconButton
+              label="Sign out"
+              icon={LogOut}
+              onClick={() => void signOut().then(async () => await refresh('/v1/'))}
+            />
           </Group>
         </Group>
       </AppShell.Navbar>
@@ -129,25 +125,22 @@ export const Brand = () => (
 function SchemeButton() {
   const { setColorScheme } = useMantineColorScheme()
   const isDark = document.documentElement.dataset['mantineColorScheme'] === 'dark'
-  const label = isDark ? 'Light theme' : 'Dark theme'
-  return (
-    <Tooltip label={label}>
-      <ActionIcon
-        variant="subtle"
-        color="gray"
-        aria-label={label}
-        onClick={() => setColorScheme(isDark ? 'light' : 'dark')}
-      >
-        {isDark ? <Sun size={16} /> : <MoonStar size={16} />}
-      </ActionIcon>
-    </Tooltip>
-  )
+  const [label, icon] = isDark ? ['Light theme', Sun] : ['Dark theme', MoonStar]
+  return <IconButton label={label} icon={icon} onClick={() => setColorScheme(isDark ? 'light' : 'dark')} />
 }
+
+const IconButton = ({ label, icon: Icon, onClick }: { label: string; icon: LucideIcon; onClick: () => void }) => (
+  <Tooltip label={label}>
+    <ActionIcon variant="subtle" color="gray" aria-label={label} onClick={onClick}>
+      <Icon size={16} />
+    </ActionIcon>
+  </Tooltip>
+)
 
 const CONNECTION_LABELS = { connecting: 'Connecting …', live: 'Live', away: 'Disconnected' }
 
 interface PageHeadProps {
-  readonly title: ReactNode
+  readonly title: string
   readonly about?: ReactNode
   /** CLI equivalents, by label */
   readonly commands?: Readonly<Record<string, string>>
@@ -155,10 +148,9 @@ interface PageHeadProps {
 }
 
 export function PageHead({ title, about, commands, children }: PageHeadProps) {
-  const text = typeof title === 'string' ? title : undefined
   useEffect(() => {
-    if (text !== undefined) document.title = `${text} · Nightshift`
-  }, [text])
+    document.title = `${title} · Nightshift`
+  }, [title])
   return (
     <Box component="header" mb="lg">
       <Group justify="space-between" align="flex-start" gap="xs">
@@ -212,15 +204,20 @@ export const Section = ({ title, children }: { title: string; children: ReactNod
   </section>
 )
 
-interface StatTileProps {
-  readonly name: string
-  /** the total */
-  readonly of?: string
-  readonly children: ReactNode
+/** A table in a panel or section of its own, if it has rows. */
+export function TitledTable<T>({ title, frame: Frame = Panel, label = title, ...table }: TitledTableProps<T>) {
+  if (table.rows.length === 0) return null
+  return (
+    <Frame title={title}>
+      <DataTable label={label} {...table} />
+    </Frame>
+  )
 }
 
+type TitledTableProps<T> = Omit<DataTableProps<T>, 'label'> & { title: string; label?: string; frame?: typeof Section }
+
 /** A labelled value, such as "Chunks done: 9 of 10". */
-export const StatTile = ({ name, of, children }: StatTileProps) => (
+export const StatTile = ({ name, of, children }: { name: string; of?: string; children: ReactNode }) => (
   <div>
     <MutedText>{name}</MutedText>
     <Text className="numbers" fw={600} fz="1.35rem" lh={1.25}>
@@ -235,14 +232,16 @@ export const StatTile = ({ name, of, children }: StatTileProps) => (
   </div>
 )
 
-/** A list of key-value pairs. */
+/** A list of key-value pairs, without those that are undefined. */
 export const Facts = ({ facts }: { facts: Readonly<Record<string, ReactNode>> }) => (
   <dl className="facts numbers">
-    {Object.entries(facts).map(([name, value]) => (
-      <div key={name}>
-        <dt>{name}</dt>
-        <dd>{value}</dd>
-      </div>
-    ))}
+    {Object.entries(facts)
+      .filter(([, value]) => value !== undefined)
+      .map(([name, value]) => (
+        <div key={name}>
+          <dt>{name}</dt>
+          <dd>{value}</dd>
+        </div>
+      ))}
   </dl>
 )

@@ -1,12 +1,17 @@
 import { Button, Group, Loader, Stack, Text, type TextProps } from '@mantine/core'
 import { Ban, CloudOff, TriangleAlert } from 'lucide-react'
-import { Component, type ReactNode } from 'react'
+import { Component, type ComponentProps, type ReactNode } from 'react'
 import type { UseQueryResult } from '@tanstack/react-query'
 import { memory, type Tone } from '../format.ts'
-import { isNodeUnreachable, isForbidden, ApiRequestError } from '../connection.ts'
+import { isNodeUnreachable, hasCode, ApiRequestError } from '../connection.ts'
 
 export const MutedText = (props: TextProps & { readonly role?: string; readonly children: ReactNode }) => (
   <Text size="sm" c="dimmed" {...props} />
+)
+
+/** Preformatted text, which a keyboard can scroll. */
+export const LogBox = ({ label, ...pre }: ComponentProps<'pre'> & { readonly label: string }) => (
+  <pre className="log" tabIndex={0} aria-label={label} {...pre} />
 )
 
 /** An empty state, with an explanation and a next step. */
@@ -30,24 +35,20 @@ export function Empty({ icon, title, children }: { icon?: ReactNode; title: stri
 export function FailureNotice({ error, onRetry }: { error: unknown; onRetry?: () => void }) {
   const { message, remedy, code } =
     error instanceof ApiRequestError ? error : { message: String(error), remedy: undefined, code: undefined }
-  const Icon = isNodeUnreachable(error) ? CloudOff : isForbidden(error) ? Ban : TriangleAlert
+  const isForbidden = hasCode(error, 'NS_E_FORBIDDEN')
+  const Icon = isNodeUnreachable(error) ? CloudOff : isForbidden ? Ban : TriangleAlert
   return (
     <Group role="alert" align="flex-start" wrap="nowrap" gap="sm" py="xs">
-      <Text
-        c={isForbidden(error) || isNodeUnreachable(error) ? 'dimmed' : 'var(--bad)'}
-        component="span"
-        mt={2}
-        aria-hidden
-      >
+      <Text c={isForbidden || isNodeUnreachable(error) ? 'dimmed' : 'var(--bad)'} component="span" mt={2} aria-hidden>
         <Icon size={19} />
       </Text>
       <div>
-        <Text fw={550}>{isForbidden(error) ? 'Access denied' : sentence(message)}</Text>
+        <Text fw={550}>{isForbidden ? 'Access denied' : sentence(message)}</Text>
         <MutedText>
-          {isForbidden(error) ? 'Ask an administrator of this coordinator.' : remedy && sentence(remedy)}
+          {isForbidden ? 'Ask an administrator of this coordinator.' : remedy && sentence(remedy)}
           {code !== undefined && ` (${code})`}
         </MutedText>
-        {onRetry && !isForbidden(error) && (
+        {onRetry && !isForbidden && (
           <Button size="xs" variant="default" mt="xs" onClick={onRetry}>
             Try again
           </Button>
@@ -89,9 +90,9 @@ export function Notice({ tone, title, children }: { tone: Tone; title?: string; 
   )
 }
 
-export function LoadingIndicator({ what = 'Loading' }: { what?: string }) {
+export function LoadingIndicator() {
   return (
-    <Group justify="center" py={40} role="status" aria-label={what}>
+    <Group justify="center" py={40} role="status" aria-label="Loading">
       <Loader size="sm" type="dots" />
     </Group>
   )

@@ -1,10 +1,9 @@
 import { Text } from '@mantine/core'
-import { Link } from 'wouter'
 import type { Explanation } from '../../../coordinator/reports/explain.ts'
 import { type ListedJob, useApiQuery } from '../../data.ts'
 import { shortId } from '../../format.ts'
 import { useLiveState } from '../../live.ts'
-import { DataTable } from '../../parts/data-table.tsx'
+import { DataTable, RowLink } from '../../parts/data-table.tsx'
 import { JobStateBadge } from '../../parts/job-state.tsx'
 import { Panel } from '../../parts/shell.tsx'
 
@@ -31,9 +30,7 @@ export function ChainPanel({ job }: { job: ListedJob }) {
                   {name} (this job)
                 </Text>
               ) : (
-                <Link href={`/jobs/${id}`} className="row-name">
-                  {name}
-                </Link>
+                <RowLink href={`/jobs/${id}`}>{name}</RowLink>
               )
           },
           {

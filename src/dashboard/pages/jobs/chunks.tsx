@@ -1,4 +1,4 @@
-import { Drawer, Group, Stack, Text, Title } from '@mantine/core'
+import { Drawer, Group, Stack, Text } from '@mantine/core'
 import type { ChunkView } from '../../../coordinator/access/chunks.ts'
 import { attemptStateText } from '../../../model/labels.ts'
 import { CHUNK_STEPS } from '../../../model/states.ts'
@@ -29,14 +29,9 @@ export function StepBadge({ step }: { step: Step }) {
   return <State tone={tone}>{word}</State>
 }
 
-interface ChunkDrawerProps {
-  readonly job: ListedJob
-  readonly chunk: number | undefined
-  readonly onClose: () => void
-}
-
 /** A chunk's attempts, log and result. */
-export function ChunkDrawer({ job, chunk, onClose }: ChunkDrawerProps) {
+export function ChunkDrawer({ job, chunk, onClose }: { job: ListedJob; chunk?: number; onClose: () => void }) {
+  const Content = job.run?.isCommandJob === true ? LogViewer : ChunkPage
   return (
     <Drawer
       opened={chunk !== undefined}
@@ -45,12 +40,7 @@ export function ChunkDrawer({ job, chunk, onClose }: ChunkDrawerProps) {
       size="xl"
       title={chunk === undefined ? '' : `${taskNoun(job)} ${count(chunk)}`}
     >
-      {chunk !== undefined &&
-        (job.run?.isCommandJob === true ? (
-          <LogViewer job={job} chunk={chunk} />
-        ) : (
-          <ChunkPage job={job} chunk={chunk} />
-        ))}
+      {chunk !== undefined && <Content job={job} chunk={chunk} />}
     </Drawer>
   )
 }
@@ -73,26 +63,19 @@ function ChunkPage({ job, chunk }: { job: ListedJob; chunk: number }) {
             <Text size="sm">{sentence(view.error.message)}</Text>
           )}
           <Section title="Attempts">
-            {view.attempts.length === 0 ? (
-              <MutedText>No machine has taken it yet.</MutedText>
-            ) : (
-              <Attempts attempts={view.attempts} />
-            )}
+            <Attempts attempts={view.attempts} />
           </Section>
           <Section title="Log">
             <LogViewer job={job} chunk={chunk} />
           </Section>
           {view.result !== undefined && view.result.length > 0 && (
-            <div>
-              <Title order={3} size="h5" mb="xs">
-                Result
-              </Title>
+            <Section title="Result">
               {view.result.map(({ path, size }) => (
                 <Text key={path} size="sm">
                   {path}, {bytes(size)}
                 </Text>
               ))}
-            </div>
+            </Section>
           )}
           {commandOfJob(job) === undefined && (
             <Command
@@ -112,6 +95,7 @@ function Attempts({ attempts }: Pick<ChunkView, 'attempts'>) {
       label="Attempts"
       rows={attempts}
       idOf={({ epoch }) => epoch}
+      empty={<MutedText>No machine has taken it yet.</MutedText>}
       columns={[
         MACHINE_COLUMN,
         {

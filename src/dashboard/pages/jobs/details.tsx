@@ -4,9 +4,8 @@ import type { Explanation } from '../../../coordinator/reports/explain.ts'
 import { downloadResponse } from '../../connection.ts'
 import { type ListedJob, useApiQuery } from '../../data.ts'
 import { MACHINE_COLUMN } from '../../parts/machine-grid.tsx'
-import { DataTable } from '../../parts/data-table.tsx'
-import { Facts, Section } from '../../parts/shell.tsx'
-import { QueryView, sentence } from '../../parts/states.tsx'
+import { Facts, Section, TitledTable } from '../../parts/shell.tsx'
+import { LogBox, QueryView, sentence } from '../../parts/states.tsx'
 import { byc, count, countOf, duration, hasEnded, moment, short, shortId } from '../../format.ts'
 import { historyText } from '../../../model/job-history.ts'
 import type { JobView } from '../../../model/job.ts'
@@ -14,7 +13,8 @@ import type { JobView } from '../../../model/job.ts'
 /** A job's definition, verification, and time and cost breakdown. */
 export function JobDetails({ job }: { job: ListedJob }) {
   const { run } = job
-  const destination = job.dataDestination
+  const saveReceipt = (): void =>
+    void downloadResponse(`/v1/computing/jobs/${job.id}/receipt`, `receipt-${shortId(job.id)}.json`)
   return (
     <Stack gap="xl">
       <Facts
@@ -22,46 +22,29 @@ export function JobDetails({ job }: { job: ListedJob }) {
           Id: <code>{job.id}</code>,
           App: run?.app ?? job.appId,
           Created: moment(job.createdAt ?? 0),
-          ...(run === null
-            ? {}
-            : {
-                Partitioner: run.partitioner,
-                Assembler: run.assembler,
-                Confidence: confidenceText(run.verification),
-                Ran: `${countOf(run.executions, 'time')}, ${countOf(run.disputes, 'dispute')}`
-              }),
-          ...(run?.removedAt === undefined ? {} : { 'Kept until': moment(run.removedAt) }),
-          ...(destination === null ? {} : { Destination: destination.dataSourceDescriptor }),
-          ...(run?.direct === undefined ? {} : { Data: 'stays in its buckets' }),
-          ...(run?.receipt === undefined
-            ? {}
-            : {
-                Receipt: (
-                  <Anchor
-                    component="button"
-                    type="button"
-                    fz="inherit"
-                    ta="left"
-                    onClick={() =>
-                      void downloadResponse(`/v1/computing/jobs/${job.id}/receipt`, `receipt-${shortId(job.id)}.json`)
-                    }
-                  >
-                    Download signed receipt
-                  </Anchor>
-                )
-              })
+          Partitioner: run?.partitioner,
+          Assembler: run?.assembler,
+          Confidence: run === null ? undefined : confidenceText(run.verification),
+          Ran: run === null ? undefined : `${countOf(run.executions, 'time')}, ${countOf(run.disputes, 'dispute')}`,
+          'Kept until': run?.removedAt === undefined ? undefined : moment(run.removedAt),
+          Destination: job.dataDestination?.dataSourceDescriptor,
+          Data: run?.direct === undefined ? undefined : 'stays in its buckets',
+          Receipt:
+            run?.receipt === undefined ? undefined : (
+              <Anchor component="button" type="button" fz="inherit" ta="left" onClick={saveReceipt}>
+                Download signed receipt
+              </Anchor>
+            )
         }}
       />
       <Section title="Parameters">
-        <pre className="log" tabIndex={0} aria-label="Parameters">
-          {paramsOf(job)}
-        </pre>
+        <LogBox label="Parameters">{paramsOf(job)}</LogBox>
       </Section>
       {run?.history !== undefined && (
         <Section title="History">
-          <pre className="log" tabIndex={0} aria-label="History">
+          <LogBox label="History">
             {run.history.map(entry => `${moment(entry.at)}  ${historyText(entry)}`).join('\n')}
-          </pre>
+          </LogBox>
         </Section>
       )}
       {run !== null && <Explained job={job} />}
@@ -91,48 +74,44 @@ function Explained({ job }: { job: ListedJob }) {
     <QueryView of={explained}>
       {({ awarded, refused, costs }) => (
         <>
-          {costs.workers.length > 0 && (
-            <Section title="Work by machine">
-              <DataTable
-                label="Machines"
-                rows={costs.workers}
-                idOf={({ worker }) => worker}
-                columns={[
-                  MACHINE_COLUMN,
-                  { title: 'Runs', isNumber: true, show: ({ executions }) => count(executions) },
-                  { title: 'Run time', isNumber: true, show: ({ runMs }) => duration(runMs) },
-                  { title: 'Lost', isNumber: true, isExtra: true, show: ({ lost }) => count(sum(lost)) },
-                  { title: 'Value', isNumber: true, show: ({ paid }) => byc(paid) }
-                ]}
-              />
-            </Section>
-          )}
-          {awarded.length > 0 && (
-            <Section title="Assigned machines">
-              <DataTable
-                label="Assigned machines"
-                rows={awarded}
-                idOf={({ worker }) => worker}
-                columns={[
-                  MACHINE_COLUMN,
-                  { title: 'Time per chunk', isNumber: true, show: ({ expectedMs }) => duration(expectedMs) },
-                  { title: 'Price per chunk', isNumber: true, show: ({ price }) => byc(price) }
-                ]}
-              />
-            </Section>
-          )}
+          <TitledTable
+            frame={Section}
+            title="Work by machine"
+            label="Machines"
+            rows={costs.workers}
+            idOf={({ worker }) => worker}
+            columns={[
+              MACHINE_COLUMN,
+              { title: 'Runs', isNumber: true, show: ({ executions }) => count(executions) },
+              { title: 'Run time', isNumber: true, show: ({ runMs }) => duration(runMs) },
+              { title: 'Lost', isNumber: true, isExtra: true, show: ({ lost }) => count(sum(lost)) },
+              { title: 'Value', isNumber: true, show: ({ paid }) => byc(paid) }
+            ]}
+          />
+
+          <TitledTable
+            frame={Section}
+            title="Assigned machines"
+            rows={awarded}
+            idOf={({ worker }) => worker}
+            columns={[
+              MACHINE_COLUMN,
+              { title: 'Time per chunk', isNumber: true, show: ({ expectedMs }) => duration(expectedMs) },
+              { title: 'Price per chunk', isNumber: true, show: ({ price }) => byc(price) }
+            ]}
+          />
+
           {refused.some(({ reasons }) => reasons.length > 0) && (
-            <Section title="Excluded machines">
-              <DataTable
-                label="Excluded machines"
-                rows={refused}
-                idOf={({ worker }) => worker}
-                columns={[
-                  { ...MACHINE_COLUMN, width: '35%' },
-                  { title: 'Reason', show: ({ reasons }) => reasons.map(({ text }) => sentence(text)).join(' ') }
-                ]}
-              />
-            </Section>
+            <TitledTable
+              frame={Section}
+              title="Excluded machines"
+              rows={refused}
+              idOf={({ worker }) => worker}
+              columns={[
+                { ...MACHINE_COLUMN, width: '35%' },
+                { title: 'Reason', show: ({ reasons }) => reasons.map(({ text }) => sentence(text)).join(' ') }
+              ]}
+            />
           )}
         </>
       )}

@@ -27,7 +27,7 @@ import { commandOfJob } from '../new-job/command-app.ts'
 import { ChainPanel } from './chain.tsx'
 import { ChunkDrawer } from './chunks.tsx'
 import { JobDetails } from './details.tsx'
-import { JobLog } from './log.tsx'
+import { LogViewer } from './log.tsx'
 import { taskNoun } from './profile.ts'
 import { RetryButton } from './retry.tsx'
 import { ResultsPanel } from './results.tsx'
@@ -92,7 +92,7 @@ function JobView({ job }: { job: ListedJob }) {
           <Timeline job={job} onOpen={setChunk} />
         </Tabs.Panel>
         <Tabs.Panel value="log">
-          <JobLog job={job} />
+          <LogViewer job={job} />
         </Tabs.Panel>
         <Tabs.Panel value="details">
           <JobDetails job={job} />

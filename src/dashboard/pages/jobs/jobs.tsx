@@ -9,7 +9,7 @@ import { requestApi } from '../../connection.ts'
 import { type ListedJob, useApiQuery, useMe } from '../../data.ts'
 import { useLiveState } from '../../live.ts'
 import { JobStateBadge } from '../../parts/job-state.tsx'
-import { type Column, DataTable } from '../../parts/data-table.tsx'
+import { type Column, DataTable, type DataTableProps, RowLink } from '../../parts/data-table.tsx'
 import { PageHead, Panel } from '../../parts/shell.tsx'
 import { QueryView, Empty, MutedText } from '../../parts/states.tsx'
 import { chips, count, countOf, duration, hasEnded, isRunning, since, stateOf } from '../../format.ts'
@@ -49,15 +49,7 @@ export interface JobListResponse {
 }
 
 const COLUMNS: readonly Column<ListedJob>[] = [
-  {
-    title: 'Job',
-    show: job => (
-      <Link href={`/jobs/${job.id}`} className="row-name">
-        {job.name}
-      </Link>
-    ),
-    width: '100%'
-  },
+  { title: 'Job', show: job => <RowLink href={`/jobs/${job.id}`}>{job.name}</RowLink>, width: '100%' },
   { title: 'State', show: job => <JobStateBadge job={job} />, width: 120 },
   { title: 'Chunks', show: ({ run }) => chunksOf(run), isNumber: true, isExtra: true },
   { title: 'Started', show: job => since(job.startedAt ?? job.createdAt), isNumber: true, isExtra: true },
@@ -71,8 +63,8 @@ function chunksOf(run: JobView | null): string {
   return total === 0 ? '' : done === total ? count(total) : `${count(done)} of ${count(total)}`
 }
 
-/** Columns of a job table. Administrators also see each job's user. */
-export function useJobColumns(): readonly Column<ListedJob>[] {
+/** What all tables of jobs share. Administrators also see each job's user. */
+export function useJobTable(): Pick<DataTableProps<ListedJob>, 'columns' | 'idOf' | 'href'> {
   const { isAdmin } = useMe()
   const { data: people } = useApiQuery<{ users: readonly UserView[] }>(isAdmin ? '/v1/auth/users' : undefined)
   const names = new Map(people?.users.map(({ id, displayName }) => [id, id === 'local' ? 'You' : displayName]))
@@ -85,7 +77,8 @@ export function useJobColumns(): readonly Column<ListedJob>[] {
     ),
     isExtra: true
   }
-  return names.size < 2 ? COLUMNS : [...COLUMNS.slice(0, 1), who, ...COLUMNS.slice(1)]
+  const columns = names.size < 2 ? COLUMNS : [...COLUMNS.slice(0, 1), who, ...COLUMNS.slice(1)]
+  return { columns, idOf: job => job.id, href: job => `/jobs/${job.id}` }
 }
 
 export function JobsPage() {
@@ -94,7 +87,7 @@ export function JobsPage() {
   const wanted = useDeferredValue(text.trim().toLowerCase())
   const list = useJobs(wanted)
   const live = useLiveState().jobs
-  const columns = useJobColumns()
+  const table = useJobTable()
   return (
     <>
       <PageHead title="Jobs" commands={{ 'All jobs': 'nightshift job list', 'One job': 'nightshift job describe ID' }}>
@@ -137,17 +130,12 @@ export function JobsPage() {
                     onChange={event => setText(event.currentTarget.value)}
                   />
                 </Group>
-                {found.length === 0 ? (
-                  <Empty title="No matching jobs">Try another state or search text.</Empty>
-                ) : (
-                  <DataTable
-                    label="Jobs"
-                    rows={found}
-                    columns={columns}
-                    idOf={job => job.id}
-                    href={job => `/jobs/${job.id}`}
-                  />
-                )}
+                <DataTable
+                  label="Jobs"
+                  rows={found}
+                  {...table}
+                  empty={<Empty title="No matching jobs">Try another state or search text.</Empty>}
+                />
                 {pagination.total > MAX_LISTED_JOBS && (
                   <MutedText mt="md">
                     The newest {countOf(MAX_LISTED_JOBS, 'job')} of {count(pagination.total)}.

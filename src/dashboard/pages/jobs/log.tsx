@@ -1,11 +1,12 @@
 import { Button, Group, TextInput } from '@mantine/core'
 import { Download } from 'lucide-react'
 import { useEffect, useRef, useState } from 'react'
+import { useInputState } from '@mantine/hooks'
 import type { LogLine } from '../../../coordinator/io/job-logs.ts'
 import { lines, saveBlob } from '../../connection.ts'
 import type { ListedJob } from '../../data.ts'
 import { showError } from '../../parts/act.ts'
-import { FailureNotice, MutedText } from '../../parts/states.tsx'
+import { FailureNotice, LogBox, MutedText } from '../../parts/states.tsx'
 import { count, hasEnded, shortId } from '../../format.ts'
 import { logText } from './log-text.ts'
 import { taskNoun } from './profile.ts'
@@ -13,15 +14,11 @@ import { taskNoun } from './profile.ts'
 /** Only the newest lines are shown; the download is complete. */
 const MAX_LINES = 2000
 
-export function JobLog({ job }: { job: ListedJob }) {
-  return <LogViewer job={job} hasSearch />
-}
-
 /** The live log of a job or chunk. */
-export function LogViewer({ job, chunk, hasSearch = false }: { job: ListedJob; chunk?: number; hasSearch?: boolean }) {
+export function LogViewer({ job, chunk }: { job: ListedJob; chunk?: number }) {
   const [log, setLog] = useState<readonly LogLine[]>([])
   const [error, setError] = useState<unknown>()
-  const [wanted, setWanted] = useState('')
+  const [wanted, setWanted] = useInputState('')
   const box = useRef<HTMLPreElement>(null)
   const follow = !hasEnded(job)
   useEffect(() => {
@@ -43,14 +40,14 @@ export function LogViewer({ job, chunk, hasSearch = false }: { job: ListedJob; c
   return (
     <>
       <Group mb="sm" justify="flex-end">
-        {hasSearch && (
+        {chunk === undefined && (
           <TextInput
             flex={1}
             size="sm"
             placeholder="Find in the log"
             aria-label="Find in the log"
             value={wanted}
-            onChange={event => setWanted(event.currentTarget.value)}
+            onChange={setWanted}
           />
         )}
         {log.length > 0 && <DownloadButton job={job} chunk={chunk} />}
@@ -65,7 +62,7 @@ export function LogViewer({ job, chunk, hasSearch = false }: { job: ListedJob; c
           {log.length > 0 ? 'No matching lines.' : follow ? 'Nothing was printed yet.' : 'Nothing was printed.'}
         </MutedText>
       ) : (
-        <pre className="log" tabIndex={0} aria-label="Log" ref={box}>
+        <LogBox label="Log" ref={box}>
           {shown.map(({ text, chunk: from }, i) => (
             <span key={i}>
               {chunk === undefined && <span className="from">{originOf(from)} </span>}
@@ -73,7 +70,7 @@ export function LogViewer({ job, chunk, hasSearch = false }: { job: ListedJob; c
               {'\n'}
             </span>
           ))}
-        </pre>
+        </LogBox>
       )}
     </>
   )

@@ -6,6 +6,7 @@ import type { JsonSchema, ListedJob } from '../../data.ts'
 import { act } from '../../parts/act.ts'
 import { DialogButton, DialogForm } from '../../parts/dialog.tsx'
 import { SchemaForm, type Values } from '../../parts/schema-form.tsx'
+import { TOLERANCE_FIELD } from '../new-job/draft.ts'
 
 /** Rules are no fields, since a job's warnings give them as commands. */
 const FIELDS: Readonly<Record<Exclude<keyof JobSettings, 'check' | 'compare' | 'distrust'>, JsonSchema>> = {
@@ -14,13 +15,7 @@ const FIELDS: Readonly<Record<Exclude<keyof JobSettings, 'check' | 'compare' | '
   taskTimeout: { type: 'number', minimum: 0, title: 'Chunk timeout', description: 'seconds' },
   jobTimeout: { type: 'number', minimum: 0, title: 'Job timeout', description: 'seconds; 0 for none' },
   memoryMiB: { type: 'integer', minimum: 512, title: 'Memory per chunk', description: 'MiB' },
-  tolerance: {
-    type: 'number',
-    minimum: 0,
-    maximum: 1,
-    title: 'Tolerance',
-    description: 'the share by which numbers in results may differ'
-  },
+  tolerance: TOLERANCE_FIELD,
   determinism: { type: 'string', enum: ['bitwise', 'class', 'fuzzy'], title: 'How results are compared' },
   retries: { type: 'integer', minimum: 0, maximum: 100, title: 'Retries per chunk' },
   priority: { type: 'integer', minimum: -100, maximum: 100, title: 'Priority' },

@@ -64,18 +64,9 @@ export function useCommandApp(command: string): { readonly app: string; readonly
  * The command of a job created from one, stored as its description. Only the owner's jobs without a template qualify,
  * so that another user's text never becomes a command.
  */
-export const commandOfJob = ({
-  description,
-  run,
-  appId,
-  templateId,
-  templateInfo
-}: Pick<ListedJob, 'description' | 'appId' | 'templateId' | 'templateInfo'> & {
-  readonly run: { readonly app: string } | null
-}): string | undefined =>
-  templateInfo.owner === 'local' &&
-  templateId === '' &&
-  ([NAME, FORMER_NAME].some(name => run?.app.startsWith(`${name}@`) === true) ||
-    (run === null && appId.startsWith('sha256:')))
-    ? description
-    : undefined
+export function commandOfJob({ description, run, appId, templateId, templateInfo }: ListedJob): string | undefined {
+  if (templateInfo.owner !== 'local' || templateId !== '') return undefined
+  const isCommand =
+    run === null ? appId.startsWith('sha256:') : [NAME, FORMER_NAME].some(name => run.app.startsWith(`${name}@`))
+  return isCommand ? description : undefined
+}

@@ -48,7 +48,7 @@ export function DataInput({ draft, input, onFiles, onAddress }: DataProps) {
 
 const UploadInput = ({ input, onFiles }: Pick<DataProps, 'input' | 'onFiles'>) => (
   <>
-    <DropFiles files={input.files} onChange={onFiles} label="Drop the input here" />
+    <DropFiles files={input.files} onChange={onFiles} />
     {input.isSending && (
       <div>
         <Progress value={(input.bytes / Math.max(1, input.total)) * 100} aria-label="Upload" />

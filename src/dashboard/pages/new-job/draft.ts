@@ -119,6 +119,14 @@ export function defaultPartitioning(
   return { partitioner: 'lines', assembler: 'concat', cut: { size } }
 }
 
+export const TOLERANCE_FIELD: JsonSchema = {
+  type: 'number',
+  minimum: 0,
+  maximum: 1,
+  title: 'Tolerance',
+  description: 'the share by which numbers in results may differ'
+}
+
 export const JOB_LIMITS_FORM: JsonSchema = {
   properties: {
     budget: { type: 'string', title: 'Budget', description: 'ByteChips; the unspent part is refunded' },
@@ -131,13 +139,7 @@ export const JOB_LIMITS_FORM: JsonSchema = {
     taskTimeout: { type: 'integer', minimum: 1, title: 'Chunk timeout', description: 'seconds', default: 300 },
     retries: { type: 'integer', minimum: 0, maximum: 100, title: 'Retries per chunk', default: 5 },
     replicas: { type: 'integer', minimum: 1, maximum: 7, title: 'Results that must agree' },
-    tolerance: {
-      type: 'number',
-      minimum: 0,
-      maximum: 1,
-      title: 'Tolerance',
-      description: 'the share by which numbers in results may differ'
-    },
+    tolerance: TOLERANCE_FIELD,
     seed: { type: 'integer', minimum: 0, title: 'Seed', description: 'makes CHUNK_SEED repeatable' },
     allowWasm: { type: 'boolean', title: 'Run it without containers where that works' },
     allowPartial: { type: 'boolean', title: 'Deliver partial results if some chunks fail' }

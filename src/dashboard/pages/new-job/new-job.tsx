@@ -27,14 +27,9 @@ import { SaveTemplate } from './save-template.tsx'
 import { useSentFiles } from './sent-files.ts'
 import { Form } from '../../parts/form.tsx'
 
-interface Template {
+interface Template extends Pick<Draft, 'app' | 'partitioner' | 'assembler' | 'params'> {
   readonly id: string
   readonly owner: string
-  readonly description: string
-  readonly app: string
-  readonly partitioner: string
-  readonly assembler: string
-  readonly params: Draft['params']
   readonly config?: Values
   readonly dataSource?: DataLocation | null
 }
@@ -51,32 +46,21 @@ export function NewJobPage() {
   const apps = useApiQuery<{ apps: readonly CatalogItem[] }>('/v1/dev/apps?limit=1000')
   const engines = useApiQuery<{ engines: readonly CatalogItem[] }>('/v1/dev/engines?limit=1000')
   const templates = useApiQuery<{ templates: readonly Template[] }>('/v1/dev/templates?limit=1000')
+  for (const needed of like === null ? [apps, engines] : [apps, engines, earlier])
+    if (needed.data === undefined) return <QueryView<unknown> of={needed}>{() => null}</QueryView>
+  const known = apps.data?.apps ?? []
+  const { job } = earlier.data ?? {}
+  const first: Draft =
+    job === undefined
+      ? { ...EMPTY, app: wanted, kind: known.length === 0 && isOwner ? 'command' : 'app' }
+      : { ...draftOf(job, user?.id), reuse: query.has('reuse') ? job.id : undefined }
   return (
-    <QueryView of={apps}>
-      {({ apps: known }) => (
-        <QueryView of={engines}>
-          {({ engines: all }) =>
-            like !== null && earlier.data === undefined ? (
-              <QueryView of={earlier}>{() => null}</QueryView>
-            ) : (
-              <JobForm
-                apps={known}
-                engines={all}
-                templates={templates.data?.templates ?? []}
-                first={
-                  earlier.data === undefined
-                    ? { ...EMPTY, app: wanted, kind: known.length === 0 && isOwner ? 'command' : 'app' }
-                    : {
-                        ...draftOf(earlier.data.job, user?.id),
-                        reuse: query.has('reuse') ? earlier.data.job.id : undefined
-                      }
-                }
-              />
-            )
-          }
-        </QueryView>
-      )}
-    </QueryView>
+    <JobForm
+      apps={known}
+      engines={engines.data?.engines ?? []}
+      templates={templates.data?.templates ?? []}
+      first={first}
+    />
   )
 }
 
@@ -274,9 +258,7 @@ function JobForm({ apps, engines, templates, first }: JobFormProps) {
   )
 }
 
-interface ChooseAppProps {
-  readonly apps: readonly CatalogItem[]
-  readonly templates: readonly Template[]
+interface ChooseAppProps extends Pick<JobFormProps, 'apps' | 'templates'> {
   readonly value: string
   readonly onChange: (value: string | null) => void
 }

@@ -1,7 +1,7 @@
 import { useDebouncedValue } from '@mantine/hooks'
 import { useQuery } from '@tanstack/react-query'
 import type { JobPlan } from '../../../coordinator/reports/plan.ts'
-import { requestApi, isWithoutChunks } from '../../connection.ts'
+import { hasCode, requestApi } from '../../connection.ts'
 import { StatTile } from '../../parts/shell.tsx'
 import { QueryView, MutedText, sentence } from '../../parts/states.tsx'
 import { byc, bytes, count, countOf, duration } from '../../format.ts'
@@ -28,53 +28,39 @@ export function PlanOf({ body, hasData }: { body: object; hasData: boolean }) {
     placeholderData: before => before,
     retry: false
   })
-  if (!hasData && isWithoutChunks(plan.error))
+  if (!hasData && hasCode(plan.error, 'NS_E_NO_CHUNKS'))
     return <MutedText>Add data to see the estimated time and cost.</MutedText>
+  return <QueryView of={plan}>{found => <Plan {...found} />}</QueryView>
+}
+
+function Plan(plan: JobPlan) {
+  const { chunks, eta, price, reuse, sharedAddress, browserTabs, egress, warnings } = plan
   return (
-    <QueryView of={plan}>
-      {({
-        placed,
-        missing,
-        chunks,
-        eta,
-        price,
-        workers,
-        chunk,
-        reuse,
-        sharedAddress,
-        browserTabs,
-        egress,
-        refusal,
-        warnings
-      }) => (
-        <>
-          <div className="figures">
-            <StatTile name="Chunks">{count(chunks.count)}</StatTile>
-            <StatTile name="Est. time">{eta === undefined ? 'not known' : duration(eta.p50Ms)}</StatTile>
-            <StatTile name="Est. cost">{byc(price.total.typical)}</StatTile>
-          </div>
-          {sharedAddress !== undefined && <MutedText>{sentence(sharedAddressText(sharedAddress))}</MutedText>}
-          {egress !== undefined && (
-            <MutedText>
-              It reads about {bytes(egress.bytes.typical)} from the bucket
-              {egress.isDirect ? `, and leaves its data there: ${STAGING_COST}` : ''}.
-              {egress.refusal && ` ${sentence(egress.refusal.message)} ${sentence(egress.refusal.remedy ?? '')}`}
-            </MutedText>
-          )}
-          {reuse !== undefined && <MutedText>{reuseLines(reuse).map(sentence).join(' ')}</MutedText>}
-          {warnings !== undefined && <MutedText>{warnings.map(sentence).join(' ')}</MutedText>}
-          <MutedText>
-            {refusal !== undefined
-              ? `${sentence(refusal.message)} ${sentence(refusal.remedy ?? '')}`
-              : placed
-                ? `${countOf(workers.matching, 'machine')} can run it. ${SOURCES[chunk.source]}`
-                : missing === undefined
-                  ? 'No machine can run it now.'
-                  : `${sentence(missing.reason.text)} ${sentence(missing.remedy)}`}
-          </MutedText>
-          {browserTabs !== undefined && <MutedText>{sentence(tabSupportText(browserTabs))}</MutedText>}
-        </>
+    <>
+      <div className="figures">
+        <StatTile name="Chunks">{count(chunks.count)}</StatTile>
+        <StatTile name="Est. time">{eta === undefined ? 'not known' : duration(eta.p50Ms)}</StatTile>
+        <StatTile name="Est. cost">{byc(price.total.typical)}</StatTile>
+      </div>
+      {sharedAddress !== undefined && <MutedText>{sentence(sharedAddressText(sharedAddress))}</MutedText>}
+      {egress !== undefined && (
+        <MutedText>
+          It reads about {bytes(egress.bytes.typical)} from the bucket
+          {egress.isDirect ? `, and leaves its data there: ${STAGING_COST}` : ''}.
+          {egress.refusal && ` ${sentence(egress.refusal.message)} ${sentence(egress.refusal.remedy ?? '')}`}
+        </MutedText>
       )}
-    </QueryView>
+      {reuse !== undefined && <MutedText>{reuseLines(reuse).map(sentence).join(' ')}</MutedText>}
+      {warnings !== undefined && <MutedText>{warnings.map(sentence).join(' ')}</MutedText>}
+      <MutedText>{verdictOf(plan)}</MutedText>
+      {browserTabs !== undefined && <MutedText>{sentence(tabSupportText(browserTabs))}</MutedText>}
+    </>
   )
+}
+
+function verdictOf({ refusal, placed, workers, chunk, missing }: JobPlan): string {
+  if (refusal !== undefined) return `${sentence(refusal.message)} ${sentence(refusal.remedy ?? '')}`
+  if (placed) return `${countOf(workers.matching, 'machine')} can run it. ${SOURCES[chunk.source]}`
+  if (missing === undefined) return 'No machine can run it now.'
+  return `${sentence(missing.reason.text)} ${sentence(missing.remedy)}`
 }

@@ -27,25 +27,20 @@ export function useSentFiles(): SentFiles {
     const change = (part: Partial<Sending>): void => {
       if (!sending.signal.aborted) setState(before => ({ ...before, ...part }))
     }
+    const sendAll = async (): Promise<readonly SentFile[]> => {
+      const sent: SentFile[] = []
+      let before = 0
+      for (const file of files) {
+        sent.push(await sendFile(file, bytes => change({ bytes: before + bytes }), sending.signal))
+        before += file.size
+      }
+      return sent
+    }
     setState({ ...NOTHING, files, total, isSending: files.length > 0 })
-    void sendAll(files, bytes => change({ bytes }), sending.signal).then(
+    void sendAll().then(
       sent => change({ sent, isSending: false }),
       (error: unknown) => change({ ...NOTHING, error })
     )
   }
   return { ...state, choose }
-}
-
-async function sendAll(
-  files: readonly File[],
-  onSent: (bytes: number) => void,
-  signal: AbortSignal
-): Promise<readonly SentFile[]> {
-  const sent: SentFile[] = []
-  let before = 0
-  for (const file of files) {
-    sent.push(await sendFile(file, bytes => onSent(before + bytes), signal))
-    before += file.size
-  }
-  return sent
 }

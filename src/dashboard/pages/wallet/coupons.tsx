@@ -66,25 +66,24 @@ export function CouponsPanel() {
         </Form>
         {code !== undefined && <Command label="Coupon code (shown only once)" text={code} />}
         <QueryView of={coupons}>
-          {({ coupons: all }) =>
-            all.length === 0 ? null : (
-              <DataTable
-                label="Coupons"
-                rows={all}
-                idOf={({ id }) => id}
-                columns={[
-                  { title: 'Prefix', show: ({ id }) => <code>{id}</code> },
-                  { title: 'Created', isExtra: true, show: ({ createdAt }) => moment(createdAt ?? 0) },
-                  {
-                    title: 'Redeemed',
-                    show: ({ redeemedBy, redeemedAt }) =>
-                      redeemedBy === null ? 'not yet' : `by ${redeemedBy}, ${moment(redeemedAt ?? 0)}`
-                  },
-                  { title: 'Amount', isNumber: true, show: ({ amount: worth }) => byc(worth) }
-                ]}
-              />
-            )
-          }
+          {({ coupons: all }) => (
+            <DataTable
+              label="Coupons"
+              empty={null}
+              rows={all}
+              idOf={({ id }) => id}
+              columns={[
+                { title: 'Prefix', show: ({ id }) => <code>{id}</code> },
+                { title: 'Created', isExtra: true, show: ({ createdAt }) => moment(createdAt ?? 0) },
+                {
+                  title: 'Redeemed',
+                  show: ({ redeemedBy, redeemedAt }) =>
+                    redeemedBy === null ? 'not yet' : `by ${redeemedBy}, ${moment(redeemedAt ?? 0)}`
+                },
+                { title: 'Amount', isNumber: true, show: ({ amount: worth }) => byc(worth) }
+              ]}
+            />
+          )}
         </QueryView>
       </Stack>
     </Panel>

@@ -1,21 +1,19 @@
 import { Button, Stack } from '@mantine/core'
 import { Download, Wallet } from 'lucide-react'
 import type { ReactNode } from 'react'
-import { Link } from 'wouter'
 import type { TransactionView } from '../../../api/routes/transactions.ts'
 import type { BalanceView } from '../../../api/routes/wallet.ts'
 import { downloadResponse } from '../../connection.ts'
 import { type ListedJob, useApiQuery, useMe } from '../../data.ts'
 import { Bars, lastDays } from '../../parts/bars.tsx'
-import { DataTable } from '../../parts/data-table.tsx'
-import { StatTile, PageHead, Panel } from '../../parts/shell.tsx'
+import { DataTable, RowLink } from '../../parts/data-table.tsx'
+import { PageHead, Panel, StatTile, TitledTable } from '../../parts/shell.tsx'
 import { QueryView, Empty } from '../../parts/states.tsx'
 import { byc, chips, count, isRunning, moment } from '../../format.ts'
 import { CouponsPanel, RedeemButton } from './coupons.tsx'
 import type { JobListResponse } from '../jobs/jobs.tsx'
 
 const MAX_TRANSACTIONS = 1000
-const DAYS = 14
 
 export function WalletPage() {
   const { user, isAdmin } = useMe()
@@ -72,7 +70,7 @@ export function WalletPage() {
               <>
                 {cost('') > 0 && (
                   <Panel title="Cost by day, in BYC">
-                    <Bars label="Cost by day" bars={lastDays(DAYS, cost, chips)} />
+                    <Bars label="Cost by day" bars={lastDays(cost)} format={chips} />
                   </Panel>
                 )}
                 <ByTemplate jobs={jobs.data?.data ?? []} />
@@ -116,13 +114,7 @@ function netEntries(all: readonly TransactionView[], account: string, jobs: read
     moves.set(key, {
       id: key,
       at: later?.at ?? createdAt,
-      what: isJob ? (
-        <Link href={`/jobs/${key}`} className="row-name">
-          {job?.name ?? key}
-        </Link>
-      ) : (
-        notes
-      ),
+      what: isJob ? <RowLink href={`/jobs/${key}`}>{job?.name ?? key}</RowLink> : notes,
       isSetAside: isActive,
       amount: sum,
       spent: isJob && !isActive ? -sum : 0
@@ -134,42 +126,30 @@ function netEntries(all: readonly TransactionView[], account: string, jobs: read
 /** Tolerance for floating-point error. */
 const EPSILON = 1e-9
 
-interface CostGroup {
-  readonly name: string
-  readonly jobs: number
-  readonly cost: number
-  readonly ownWork: number
-}
-
 /** Job costs grouped by template, or by app for jobs without one. */
 function ByTemplate({ jobs }: { jobs: readonly ListedJob[] }) {
-  const kinds = new Map<string, CostGroup>()
+  const kinds = new Map<string, { name: string; jobs: number; cost: number; ownWork: number }>()
   for (const { templateId, run } of jobs) {
     if (run === null) continue
     const name = templateId === '' ? (run.app.split('@', 1)[0] ?? '') : templateId
-    const before = kinds.get(name) ?? { name, jobs: 0, cost: 0, ownWork: 0 }
-    kinds.set(name, {
-      name,
-      jobs: before.jobs + 1,
-      cost: before.cost + Number(run.cost),
-      ownWork: before.ownWork + Number(run.ownWork)
-    })
+    const group = kinds.get(name) ?? { name, jobs: 0, cost: 0, ownWork: 0 }
+    group.jobs++
+    group.cost += Number(run.cost)
+    group.ownWork += Number(run.ownWork)
+    kinds.set(name, group)
   }
-  if (kinds.size === 0) return null
   return (
-    <Panel title="Cost by template or app">
-      <DataTable
-        label="Cost by template or app"
-        rows={[...kinds.values()].sort((a, b) => b.cost - a.cost || b.ownWork - a.ownWork)}
-        idOf={({ name }) => name}
-        columns={[
-          { title: 'Template or app', show: ({ name }) => name },
-          { title: 'Jobs', isNumber: true, show: ({ jobs: number }) => count(number) },
-          { title: 'Own machines', isNumber: true, isExtra: true, show: ({ ownWork }) => byc(ownWork) },
-          { title: 'Cost', isNumber: true, show: ({ cost }) => byc(cost) }
-        ]}
-      />
-    </Panel>
+    <TitledTable
+      title="Cost by template or app"
+      rows={[...kinds.values()].sort((a, b) => b.cost - a.cost || b.ownWork - a.ownWork)}
+      idOf={({ name }) => name}
+      columns={[
+        { title: 'Template or app', show: ({ name }) => name },
+        { title: 'Jobs', isNumber: true, show: ({ jobs: number }) => count(number) },
+        { title: 'Own machines', isNumber: true, isExtra: true, show: ({ ownWork }) => byc(ownWork) },
+        { title: 'Cost', isNumber: true, show: ({ cost }) => byc(cost) }
+      ]}
+    />
   )
 }
 

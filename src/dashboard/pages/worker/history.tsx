@@ -13,34 +13,31 @@ export function WorkHistoryPanel({ status }: { status: WorkerStatus }) {
   return (
     <Panel title="What ran here">
       <QueryView of={history}>
-        {({ jobs }) =>
-          jobs.length === 0 ? (
-            <MutedText>No chunks yet.</MutedText>
-          ) : (
-            <DataTable
-              label="What ran here"
-              rows={jobs}
-              idOf={({ coordinator, job }) => `${coordinator} ${job}`}
-              columns={[
-                {
-                  title: 'App',
-                  show: ({ app, description }) => (
-                    <div className="ran">
-                      {app}
-                      {description !== undefined && <MutedText>{description}</MutedText>}
-                    </div>
-                  )
-                },
-                { title: 'For', isExtra: true, show: job => submitterName(status, job) },
-                { title: 'Job', isExtra: true, show: ({ job }) => <span className="moment">{shortId(job)}</span> },
-                { title: 'Chunks', isNumber: true, show: ({ tasks }) => count(tasks) },
-                { title: 'Without result', isNumber: true, isExtra: true, show: ({ failed }) => count(failed) },
-                { title: 'Run time', isNumber: true, show: ({ runMs }) => duration(runMs) },
-                { title: 'Last', isExtra: true, show: ({ lastAt }) => moment(lastAt) }
-              ]}
-            />
-          )
-        }
+        {({ jobs }) => (
+          <DataTable
+            label="What ran here"
+            empty={<MutedText>No chunks yet.</MutedText>}
+            rows={jobs}
+            idOf={({ coordinator, job }) => `${coordinator} ${job}`}
+            columns={[
+              {
+                title: 'App',
+                show: ({ app, description }) => (
+                  <div className="ran">
+                    {app}
+                    {description !== undefined && <MutedText>{description}</MutedText>}
+                  </div>
+                )
+              },
+              { title: 'For', isExtra: true, show: job => submitterName(status, job) },
+              { title: 'Job', isExtra: true, show: ({ job }) => <span className="moment">{shortId(job)}</span> },
+              { title: 'Chunks', isNumber: true, show: ({ tasks }) => count(tasks) },
+              { title: 'Without result', isNumber: true, isExtra: true, show: ({ failed }) => count(failed) },
+              { title: 'Run time', isNumber: true, show: ({ runMs }) => duration(runMs) },
+              { title: 'Last', isExtra: true, show: ({ lastAt }) => moment(lastAt) }
+            ]}
+          />
+        )}
       </QueryView>
     </Panel>
   )

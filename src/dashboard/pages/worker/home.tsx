@@ -14,7 +14,6 @@ import { ResourceUsagePanel } from './resource-usage.tsx'
 import { WorkerWarnings } from './warnings.tsx'
 import './home.css'
 
-const DAYS = 14
 const HOUR_MS = 3_600_000
 
 const STATES: Readonly<Record<WorkerStatus['state'], readonly [word: string, tone: Tone, sentence: string]>> = {
@@ -64,11 +63,11 @@ export function WorkerHomePage({ status }: { status: WorkerStatus }) {
 
 function HoursByDayPanel() {
   const { days = [] } = useApiQuery<{ days: readonly DayOfWork[] }>('/v1/owner/days', 10_000).data ?? {}
-  const bars = lastDays(DAYS, day => (days.find(({ date }) => date === day)?.runMs ?? 0) / HOUR_MS, short)
+  const bars = lastDays(day => (days.find(({ date }) => date === day)?.runMs ?? 0) / HOUR_MS)
   if (bars.every(({ value }) => value === 0)) return null
   return (
     <Panel title="Hours by day">
-      <Bars label="Hours by day" bars={bars} />
+      <Bars label="Hours by day" bars={bars} format={short} />
     </Panel>
   )
 }

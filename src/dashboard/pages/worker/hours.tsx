@@ -1,10 +1,10 @@
 import { Button, Group, Text } from '@mantine/core'
 import { useState } from 'react'
-import { WEEKDAYS, type OwnerSettings } from '../../../model/owner-rules.ts'
+import { WEEKDAYS } from '../../../model/owner-rules.ts'
 import { quotedForPasting } from '../../parts/command.tsx'
 import { PageHead, Panel } from '../../parts/shell.tsx'
 import { QueryView, MutedText } from '../../parts/states.tsx'
-import { type Schedule, useOwnerSettings } from './settings.ts'
+import { saveOwnerSettings, type Schedule, useOwnerSettings } from './settings.ts'
 
 const HOURS = Array.from({ length: 24 }, (_, hour) => hour)
 type Week = readonly (readonly boolean[])[]
@@ -21,7 +21,7 @@ const PATTERNS: Readonly<Record<string, Week>> = {
 
 /** Editor for the worker's weekly schedule. */
 export function WorkerHoursPage() {
-  const { answer, save } = useOwnerSettings()
+  const answer = useOwnerSettings()
   return (
     <>
       <PageHead
@@ -34,19 +34,14 @@ export function WorkerHoursPage() {
       />
       <Panel>
         <QueryView of={answer}>
-          {({ rules }) => <Painter key={JSON.stringify(rules.schedule)} first={weekOf(rules.schedule)} save={save} />}
+          {({ rules }) => <Painter key={JSON.stringify(rules.schedule)} first={weekOf(rules.schedule)} />}
         </QueryView>
       </Panel>
     </>
   )
 }
 
-interface PainterProps {
-  readonly first: Week
-  readonly save: (changed: OwnerSettings, done: string) => Promise<void>
-}
-
-function Painter({ first, save }: PainterProps) {
+function Painter({ first }: { first: Week }) {
   const [hours, setHours] = useState(first)
   /** the value painted while dragging */
   const [brush, setBrush] = useState<boolean>()
@@ -110,7 +105,10 @@ function Painter({ first, save }: PainterProps) {
         ])}
       </div>
       <Group mt="lg">
-        <Button disabled={!isChanged} onClick={() => void save({ schedule: scheduleOfWeek(hours) }, 'Schedule saved')}>
+        <Button
+          disabled={!isChanged}
+          onClick={() => void saveOwnerSettings({ schedule: scheduleOfWeek(hours) }, 'Schedule saved')}
+        >
           Save schedule
         </Button>
         <MutedText>

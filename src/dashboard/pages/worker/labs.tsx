@@ -55,15 +55,7 @@ function Labs({ status, accounts }: { status: WorkerStatus; accounts: readonly C
   )
 }
 
-function Lab({
-  status,
-  peer,
-  account
-}: {
-  status: WorkerStatus
-  peer: string
-  account?: CoordinatorAccount | undefined
-}) {
+function Lab({ status, peer, account }: { status: WorkerStatus; peer: string; account?: CoordinatorAccount }) {
   const { admitted = false, connected = false, accepted = 0, runMs = 0, earned = '0', exposure = '0' } = account ?? {}
   const why = account?.rejection ?? account?.unfair
   const description = status.coordinatorDescriptions?.[peer]

@@ -3,11 +3,11 @@ import { type ReactNode, useState } from 'react'
 import type { OwnerRules, OwnerSettings } from '../../../model/owner-rules.ts'
 import { PageHead, Panel } from '../../parts/shell.tsx'
 import { QueryView } from '../../parts/states.tsx'
-import { useOwnerSettings } from './settings.ts'
+import { saveOwnerSettings, useOwnerSettings } from './settings.ts'
 
 /** Editor for the worker's resource limits and allowlists. */
 export function WorkerLimitsPage() {
-  const { answer, save } = useOwnerSettings()
+  const answer = useOwnerSettings()
   return (
     <>
       <PageHead
@@ -18,19 +18,12 @@ export function WorkerLimitsPage() {
           'A quarter while I work': 'nightshift config set inUse.cpu 25 inUse.memory 25'
         }}
       />
-      <QueryView of={answer}>
-        {({ rules }) => <Limits key={JSON.stringify(rules)} rules={rules} save={save} />}
-      </QueryView>
+      <QueryView of={answer}>{({ rules }) => <Limits key={JSON.stringify(rules)} rules={rules} />}</QueryView>
     </>
   )
 }
 
-interface LimitsProps {
-  readonly rules: OwnerRules
-  readonly save: (changed: OwnerSettings, done: string) => Promise<void>
-}
-
-function Limits({ rules, save }: LimitsProps) {
+function Limits({ rules }: { rules: OwnerRules }) {
   const [changed, setChanged] = useState<OwnerSettings>({})
   const now = { ...rules, ...changed } as OwnerRules
   const change = (part: OwnerSettings): void => setChanged({ ...changed, ...part })
@@ -52,6 +45,15 @@ function Limits({ rules, save }: LimitsProps) {
         mb="lg"
       />
     </div>
+  )
+  const speed = (setting: 'downloadMbit' | 'uploadMbit', label: string): ReactNode => (
+    <NumberInput
+      label={label}
+      suffix=" Mbit/s"
+      min={1}
+      value={now[setting] ?? ''}
+      onChange={value => change({ [setting]: typeof value === 'number' ? value : null })}
+    />
   )
   return (
     <Stack gap="lg">
@@ -108,21 +110,8 @@ function Limits({ rules, save }: LimitsProps) {
                 change({ traffic: typeof value === 'number' ? { gib: value, days: now.traffic?.days ?? 30 } : null })
               }
             />
-            {(
-              [
-                ['downloadMbit', 'Download speed limit'],
-                ['uploadMbit', 'Upload speed limit']
-              ] as const
-            ).map(([setting, label]) => (
-              <NumberInput
-                key={setting}
-                label={label}
-                suffix=" Mbit/s"
-                min={1}
-                value={now[setting] ?? ''}
-                onChange={value => change({ [setting]: typeof value === 'number' ? value : null })}
-              />
-            ))}
+            {speed('downloadMbit', 'Download speed limit')}
+            {speed('uploadMbit', 'Upload speed limit')}
             <Switch
               label="Read and write the buckets of jobs directly"
               checked={now.buckets}
@@ -153,7 +142,10 @@ function Limits({ rules, save }: LimitsProps) {
         </Panel>
       </div>
       <div>
-        <Button disabled={Object.keys(changed).length === 0} onClick={() => void save(changed, 'Limits saved')}>
+        <Button
+          disabled={Object.keys(changed).length === 0}
+          onClick={() => void saveOwnerSettings(changed, 'Limits saved')}
+        >
           Save limits
         </Button>
       </div>
@@ -176,14 +168,10 @@ function Names({ value, onChange, ...about }: NamesProps) {
       autosize
       minRows={2}
       value={text}
-      onChange={event => {
-        setText(event.currentTarget.value)
-        onChange(
-          event.currentTarget.value
-            .trim()
-            .split(/\s*\n\s*/)
-            .filter(name => name !== '')
-        )
+      onChange={({ currentTarget: { value: typed } }) => {
+        setText(typed)
+        const names = typed.trim().split(/\s*\n\s*/)
+        onChange(names.filter(name => name !== ''))
       }}
     />
   )

@@ -15,14 +15,9 @@ interface SettingsResponse {
 
 const PATH = '/v1/owner/settings'
 
-export function useOwnerSettings(): {
-  readonly answer: UseQueryResult<SettingsResponse>
-  readonly save: (changed: OwnerSettings, done: string) => Promise<void>
-} {
-  return { answer: useApiQuery<SettingsResponse>(PATH), save }
-}
+export const useOwnerSettings = (): UseQueryResult<SettingsResponse> => useApiQuery(PATH)
 
-async function save(changed: OwnerSettings, done: string): Promise<void> {
+export async function saveOwnerSettings(changed: OwnerSettings, done: string): Promise<void> {
   await update(() => changed, done)
 }
 
