@@ -81,18 +81,14 @@ export async function whenSpace<T>(write: () => Promise<T>, waitForSpace?: () =>
 
 /** Keeps unbounded content and large records from filling the disk. */
 export class DiskReserve {
-  readonly #dir: string
+  readonly dir: string
   readonly #bytes: number
   readonly #serialize = createSemaphore(1)
   #unchecked = DISK_CHECK_INTERVAL_BYTES
 
   constructor(dir: string, bytes = RESERVE_BYTES) {
-    this.#dir = dir
+    this.dir = dir
     this.#bytes = bytes
-  }
-
-  get dir(): string {
-    return this.#dir
   }
 
   /**
@@ -103,17 +99,17 @@ export class DiskReserve {
   async admit(bytes: number, share = 1): Promise<void> {
     this.#unchecked += bytes
     if (this.#unchecked >= DISK_CHECK_INTERVAL_BYTES) {
-      const left = (await usableBytes(this.#dir)) - bytes
+      const left = (await usableBytes(this.dir)) - bytes
       // Reset only once the whole reserve is known to be free, or other writers would skip the check on a full disk.
       if (left >= this.#bytes) this.#unchecked = 0
-      if (left < share * this.#bytes) throw noSpace(this.#dir)
+      if (left < share * this.#bytes) throw noSpace(this.dir)
     }
     admitted += bytes
   }
 
   /** Bytes available above the reserve. */
   async spareBytes(): Promise<number> {
-    return (await usableBytes(this.#dir)) - this.#bytes
+    return (await usableBytes(this.dir)) - this.#bytes
   }
 
   /** Whether content is currently rejected. */

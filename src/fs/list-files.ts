@@ -64,10 +64,7 @@ export async function listDirectoryFiles(named: string, options: ListOptions): P
   }
 
   await list(root, '', [])
-  checkInputPath(
-    named,
-    real,
-    files.map(file => file.hostPath)
-  )
+  const hostPaths = files.map(file => file.hostPath)
+  checkInputPath(named, real, hostPaths)
   return files.sort((a, b) => comparePaths(a.path, b.path))
 }

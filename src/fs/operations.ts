@@ -5,7 +5,6 @@ import { makeDirectories } from './make-directories.ts'
 import { osPath } from '../util/os-string.ts'
 import { RootedDir } from './rooted-dir.ts'
 
-/** Bytes of a file. */
 export interface FileRange {
   readonly file: string
   readonly start: number

@@ -41,19 +41,12 @@ export function pathPattern(
   if (plain.reduce((sum, { length }) => sum + length, 0) > MAX_EXPANDED_CHARS) throw tooSlow()
   const alternatives = plain.map(one => one.split('/').map(part => compileSegment(part, hidden, step)))
   const matchesSegment = ({ signs, mayBeHidden }: Exclude<SegmentMatcher, 'any'>, name: readonly string[]): boolean =>
-    (mayBeHidden || name[0] !== '.') &&
-    matchSequence(
-      signs,
-      name,
-      (matcher, character) => matcher(character),
-      () => true,
-      step
-    )
+    (mayBeHidden || name[0] !== '.') && matchSequence(signs, name, (matcher, character) => matcher(character), step)
   return path => {
     left = Math.min(MAX_STEPS, left + STEPS_PER_PATH)
     const names = path.split('/').map(name => [...name])
     return alternatives.some(parts =>
-      matchSequence(parts, names, matchesSegment, name => hidden || name[0] !== '.', step)
+      matchSequence(parts, names, matchesSegment, step, name => hidden || name[0] !== '.')
     )
   }
 }
@@ -61,15 +54,15 @@ export function pathPattern(
 /**
  * Wildcard matching that backtracks only to the last wildcard: extending an earlier one would only leave fewer values
  * for the rest.
- * @param mayTake whether a wildcard may consume a value
  * @param step called for each comparison
+ * @param mayTake whether a wildcard may consume a value
  */
 function matchSequence<W, V>(
   wanted: readonly ('any' | W)[],
   values: readonly V[],
   matchesOne: (wanted: W, value: V) => boolean,
-  mayTake: (value: V) => boolean,
-  step: () => void
+  step: () => void,
+  mayTake: (value: V) => boolean = () => true
 ): boolean {
   let at = 0
   let afterAny = -1

@@ -1,11 +1,11 @@
-import { execFile, type ExecFileException } from 'node:child_process'
+import type { ExecFileException } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { opendir, rm, rmdir, unlink } from 'node:fs/promises'
 import { basename, dirname, isAbsolute, join } from 'node:path'
-import { promisify } from 'node:util'
 import { NightshiftError } from '../model/errors.ts'
+import { runFile } from '../util/run-file.ts'
+import { ignoreMissing } from '../util/fallible.ts'
 
-const run = promisify(execFile)
 const REMOVE_TIMEOUT_MS = 300_000
 
 /**
@@ -13,9 +13,7 @@ const REMOVE_TIMEOUT_MS = 300_000
  * in /tmp, it assumes a directory and empties the target, even without `recursive`.
  */
 export async function removeFile(path: string): Promise<void> {
-  await unlink(path).catch((error: NodeJS.ErrnoException) => {
-    if (error.code !== 'ENOENT') throw error
-  })
+  await unlink(path).catch(ignoreMissing)
 }
 
 /** Above this many entries, spawning `rm` is cheaper than removing them in process. */
@@ -66,14 +64,14 @@ export async function removeTree(path: string): Promise<void> {
     const name = basename(path)
     // macOS rm lacks this option.
     const oneFileSystem = process.platform === 'linux' ? ['--one-file-system'] : []
-    const remove = async (): Promise<unknown> => await run('rm', ['-rf', ...oneFileSystem, '--', name], options)
+    const remove = async (): Promise<unknown> => await runFile('rm', ['-rf', ...oneFileSystem, '--', name], options)
     await remove().catch(async (error: Error & Pick<ExecFileException, 'signal'>) => {
       // Timed out, and the fallbacks are slower.
       if (typeof error.signal === 'string') throw error
       // The app may have removed directory permissions, or this is BusyBox rm, which also lacks the option.
       if (process.platform === 'linux') return await removeByDescriptor(path)
       // chmod can be raced into following a symlink, so use a fixed mode, not one derived from the app's.
-      await run('chmod', ['-R', '700', '--', name], options)
+      await runFile('chmod', ['-R', '700', '--', name], options)
       await remove()
     })
   }
@@ -90,7 +88,7 @@ async function removeByDescriptor(path: string): Promise<void> {
     `/proc/${process.pid}/`
   )
   const options = { cwd: '/', timeout: REMOVE_TIMEOUT_MS, env: {} }
-  await run(process.execPath, ['-e', REMOVE_SCRIPT, name], options).catch((error: ExecFileException) => {
+  await runFile(process.execPath, ['-e', REMOVE_SCRIPT, name], options).catch((error: ExecFileException) => {
     throw new NightshiftError('NS_E_DISK', `${path} stays: ${error.stderr || (error.signal ?? error.code)}`)
   })
 }

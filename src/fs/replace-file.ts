@@ -131,9 +131,5 @@ export async function moveByHardLink(from: string, to: string): Promise<void> {
 /** Fsyncs a directory, making creations and renames in it durable. */
 export async function fsyncDirectory(path: string): Promise<void> {
   const dir = await open(path, 'r')
-  try {
-    await dir.sync()
-  } finally {
-    await dir.close()
-  }
+  await dir.sync().finally(async () => await dir.close())
 }

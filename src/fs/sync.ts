@@ -1,19 +1,17 @@
 // Makes files survive a power cut.
-import { execFile } from 'node:child_process'
 import { closeSync, constants, fsync, fsyncSync, openSync } from 'node:fs'
 import { promisify } from 'node:util'
 import { createSemaphore, mapLimited } from '../util/limits/semaphore.ts'
 import { osPath } from '../util/os-string.ts'
 import { tryStat } from './entries.ts'
+import { runFile } from '../util/run-file.ts'
+import { ignoreCodes } from '../util/fallible.ts'
 
 const CONCURRENT_SYNCS = 16
 /** The entry is gone, unreadable or a symlink loop, or is of a kind that its file system cannot sync. */
-const UNSYNCABLE = new Set(['ENOENT', 'ENOTDIR', 'EACCES', 'EPERM', 'ELOOP', 'ENXIO', 'EINVAL', 'ENOTSUP', 'EROFS'])
+const UNSYNCABLE = ['ENOENT', 'ENOTDIR', 'EACCES', 'EPERM', 'ELOOP', 'ENXIO', 'EINVAL', 'ENOTSUP', 'EROFS']
+const ignoreUnsyncable = ignoreCodes(...UNSYNCABLE)
 const OPEN_FLAGS = constants.O_RDONLY | constants.O_NONBLOCK
-
-function ignoreUnsyncable(error: unknown): void {
-  if (!UNSYNCABLE.has((error as NodeJS.ErrnoException).code ?? '')) throw error
-}
 
 /** Syncs files and directories. A new name is durable only once its directory has been synced. */
 export function syncPathsNow(paths: Iterable<string>): void {
@@ -36,11 +34,8 @@ export async function syncPaths(paths: Iterable<string>): Promise<void> {
     const fd = openSync(osPath(path), OPEN_FLAGS)
     await promisify(fsync)(fd).finally(() => closeSync(fd))
   }
-  await mapLimited(
-    createSemaphore(CONCURRENT_SYNCS),
-    [...new Set(paths)],
-    async path => await sync(path).catch(ignoreUnsyncable)
-  )
+  const limit = createSemaphore(CONCURRENT_SYNCS)
+  await mapLimited(limit, [...new Set(paths)], async path => await sync(path).catch(ignoreUnsyncable))
 }
 
 /** Syncs everything on the file systems of these paths, for writes whose paths are not known. */
@@ -50,5 +45,5 @@ export async function syncFileSystems(paths: readonly string[]): Promise<void> {
   const args = process.platform === 'linux' ? ['-f', ...byDevice.values()] : []
   const env = { PATH: `/usr/bin:/bin:${process.env['PATH'] ?? ''}` }
   // Without the program, or if it cannot open one of the paths, the known files are all that can be synced.
-  await promisify(execFile)('sync', args, { env }).catch(async () => await syncPaths(paths))
+  await runFile('sync', args, { env }).catch(async () => await syncPaths(paths))
 }

@@ -7,15 +7,11 @@ import type { Sha256Hasher } from './crypto.ts'
 
 const encoder = new TextEncoder()
 
-function bytesOf(data: string | Uint8Array): Uint8Array {
-  return typeof data === 'string' ? encoder.encode(data) : data
-}
-
 class NobleSha256 implements Sha256Hasher {
   readonly #state = sha256.create()
 
   update(data: string | Uint8Array): Sha256Hasher {
-    this.#state.update(bytesOf(data))
+    this.#state.update(typeof data === 'string' ? encoder.encode(data) : data)
     return this
   }
 
@@ -47,9 +43,7 @@ export function randomFraction(): number {
   return Buffer.from(randomBytes(6)).readUIntBE(0, 6) / 2 ** 48
 }
 
-export function timingSafeEqual(a: Uint8Array, b: Uint8Array): boolean {
-  return equalBytes(a, b)
-}
+export const timingSafeEqual = equalBytes
 
 export function ed25519Signer(seed: Uint8Array): (bytes: Uint8Array) => Uint8Array {
   return bytes => ed25519.sign(bytes, seed)

@@ -6,7 +6,6 @@ export class Median {
   readonly #values: number[]
   /** the source of each value, if known */
   readonly #sources: (string | undefined)[]
-  /** window size */
   readonly #size: number
   /** by share */
   readonly #quantiles = new Map<number, number>()

@@ -1,14 +1,11 @@
-import { closeSync, openSync, readFileSync } from 'node:fs'
+import { closeSync, openSync } from 'node:fs'
 import { devNull } from 'node:os'
+import { tryReadText } from './try-read.ts'
 
 /** A process's file descriptor limit, or undefined if unknown. */
 export function openFileLimitOf(pid: number | 'self' = 'self'): number | undefined {
-  try {
-    const limit = /^Max open files\s+(\d+|unlimited)/m.exec(readFileSync(`/proc/${pid}/limits`, 'utf8'))?.[1]
-    return limit === undefined ? undefined : limit === 'unlimited' ? Infinity : Number(limit)
-  } catch {
-    return undefined
-  }
+  const limit = /^Max open files\s+(\d+|unlimited)/m.exec(tryReadText(`/proc/${pid}/limits`) ?? '')?.[1]
+  return limit === undefined ? undefined : limit === 'unlimited' ? Infinity : Number(limit)
 }
 
 let cachedLimit: number | undefined

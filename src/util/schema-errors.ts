@@ -122,22 +122,14 @@ function requirement({ keyword, params, schema, parentSchema, message }: ErrorOb
   }
 }
 
+type Branch = Partial<{ const: unknown; type: string; required: readonly string[]; pattern: string }>
+
 /** Describes the alternatives of an enum or union. */
 function alternativesOf(keyword: string, schema: unknown): readonly string[] {
   if (keyword === 'const') return [JSON.stringify(schema)]
   return (schema as readonly unknown[]).map(branch => {
     if (keyword === 'enum' || typeof branch !== 'object' || branch === null) return JSON.stringify(branch)
-    const {
-      const: value,
-      type,
-      required,
-      pattern
-    } = branch as {
-      readonly const?: unknown
-      readonly type?: string
-      readonly required?: readonly string[]
-      readonly pattern?: string
-    }
+    const { const: value, type, required, pattern } = branch as Branch
     if (value !== undefined) return JSON.stringify(value)
     if (required !== undefined && type === undefined) return `only ${required.join(' and ')}`
     return `${TYPES[String(type)] ?? 'another form'}${pattern === undefined ? '' : ` that matches ${pattern}`}`

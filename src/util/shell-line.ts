@@ -1,6 +1,5 @@
 import { NightshiftError } from '../model/errors.ts'
 
-/** A value for a shell line. */
 export interface ShellValue {
   readonly text: string
   /** the form to use at the start of a word */

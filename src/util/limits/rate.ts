@@ -55,7 +55,6 @@ export class TokenBucket {
 
 export interface RateLimit {
   readonly perSecond: number
-  /** the burst size */
   readonly burst: number
   /** the longest wait that debt can cause; five minutes by default */
   readonly maxDebtMs?: number
