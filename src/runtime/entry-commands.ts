@@ -1,10 +1,10 @@
-import { open } from 'node:fs/promises'
 import { basename, extname, join } from 'node:path/posix'
 import { pathProblem } from '../model/paths.ts'
 import type { Task, TaskIo } from '../model/task.ts'
 import type { TaskDirs } from './task-dirs.ts'
 import { APP_DIR } from './task-layout.ts'
 import { hasEarlierRules } from '../model/run-rules.ts'
+import { fileHead } from '../fs/file-head.ts'
 
 type Command = readonly string[]
 
@@ -30,7 +30,10 @@ export async function entryCommandsOf(task: Task, { mounts }: TaskDirs): Promise
   if (hasEarlierRules(task)) return entryCommands(entrypoint)
   const app = mounts.find(({ target }) => target === APP_DIR)
   const isRead = app !== undefined && isShellScript(entrypoint) && pathProblem(entrypoint) === undefined
-  return entryCommands(entrypoint, isRead ? await headOf(join(app.host, entrypoint)).catch(() => '') : '')
+  return entryCommands(
+    entrypoint,
+    isRead ? await fileHead(join(app.host, entrypoint), MAX_SHEBANG_BYTES).then(String, () => '') : ''
+  )
 }
 
 /** @param head the beginning of the script */
@@ -75,14 +78,4 @@ export function noteFallback(commands: readonly Command[], next: Command, { onLo
 
 function isShellScript(entrypoint: string): boolean {
   return extname(entrypoint).toLowerCase() === '.sh'
-}
-
-async function headOf(path: string): Promise<string> {
-  const file = await open(path)
-  try {
-    const { buffer, bytesRead } = await file.read(Buffer.alloc(MAX_SHEBANG_BYTES), 0, MAX_SHEBANG_BYTES, 0)
-    return buffer.toString('utf8', 0, bytesRead)
-  } finally {
-    await file.close()
-  }
 }

@@ -45,31 +45,27 @@ export function outputInvalidFailure(message: string): Failure {
 }
 
 export function cancelledFailure(): Failure {
-  return { failureClass: 'transport', code: 'CANCELLED', message: 'cancelled before it ended' }
+  return transportFailure('CANCELLED', 'cancelled before it ended')
 }
 
 export function inputFailure(message: string): Failure {
-  return {
-    failureClass: 'node',
-    code: 'INPUT_UNAVAILABLE',
-    message: `an input could not be read on this node: ${message}`
-  }
+  return nodeFailure('INPUT_UNAVAILABLE', `an input could not be read on this node: ${message}`)
 }
 
 export function sandboxFailure(message: string): Failure {
-  return {
-    failureClass: 'node',
-    code: 'SANDBOX_UNAVAILABLE',
-    message: `no sandbox could be started on this node: ${message}`
-  }
+  return nodeFailure('SANDBOX_UNAVAILABLE', `no sandbox could be started on this node: ${message}`)
 }
 
 export function collectorFailure(message: string): Failure {
-  return {
-    failureClass: 'node',
-    code: 'SANDBOX_UNAVAILABLE',
-    message: `the results could not be stored on this node: ${message}`
-  }
+  return nodeFailure('SANDBOX_UNAVAILABLE', `the results could not be stored on this node: ${message}`)
+}
+
+export function nodeFailure(code: FailureCode, message: string): Failure {
+  return { failureClass: 'node', code, message }
+}
+
+export function transportFailure(code: FailureCode, message: string): Failure {
+  return { failureClass: 'transport', code, message }
 }
 
 /** A failure that the app would have on any machine. */
@@ -107,9 +103,7 @@ export function resultQuotaFailure(what: ExceededQuota, limits: Limits): Failure
     const message =
       `USER_CACHE_DIR was emptied: caches may take ${size(limits.cacheBytes ?? 0)} on this machine, and must be ` +
       'readable. A worker gives them a quarter of its disk limit: "nightshift config set diskGib N"'
-    return what === 'cache'
-      ? appFailure('OUTPUT_EXCEEDED', message)
-      : { failureClass: 'transport', code: 'DISK_FULL', message }
+    return what === 'cache' ? appFailure('OUTPUT_EXCEEDED', message) : transportFailure('DISK_FULL', message)
   }
   if (what === 'checkpoint')
     return appFailure(
@@ -126,11 +120,7 @@ export function resultQuotaFailure(what: ExceededQuota, limits: Limits): Failure
 }
 
 export function diskFull(freeMiB: number): Failure {
-  return {
-    failureClass: 'node',
-    code: 'DISK_FULL',
-    message: `the disk of this machine is full: no more than ${freeMiB} MiB are left`
-  }
+  return nodeFailure('DISK_FULL', `the disk of this machine is full: no more than ${freeMiB} MiB are left`)
 }
 
 const MAX_LINE_CHARS = 300

@@ -1,6 +1,5 @@
 import type { Manifest, Platform } from '../model/block.ts'
 
-/** The manifest fields that determine the platform. */
 type PlatformFields = Pick<Manifest, 'platform' | 'platform_config' | 'entrypoint'>
 
 const STOCK_IMAGE =

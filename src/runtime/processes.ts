@@ -52,42 +52,32 @@ export function markInGroup(pid: number, group: number | undefined): string | un
 }
 
 function readStat(pid: number): Readonly<{ mark: string; state: string; group: number; threads: number }> | undefined {
-  try {
-    const stat = readFileSync(`/proc/${pid}/stat`, 'utf8')
-    // Field 3 is the state, 5 the group, 20 the threads, 22 the start time. The name before them may contain spaces.
-    const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
-    return {
-      mark: `${pid}-${fields[19] ?? '0'}`,
-      state: fields[0] ?? '',
-      group: Number(fields[2]),
-      threads: Number(fields[17])
-    }
-  } catch {
-    return undefined
+  const stat = processFileSync(pid, 'stat')
+  if (stat === undefined) return undefined
+  // Field 3 is the state, 5 the group, 20 the threads, 22 the start time. The name before them may contain spaces.
+  const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
+  return {
+    mark: `${pid}-${fields[19] ?? '0'}`,
+    state: fields[0] ?? '',
+    group: Number(fields[2]),
+    threads: Number(fields[17])
   }
 }
 
 function readStatus(pid: number): Readonly<{ mark: string; state: string; threads: number }> | undefined {
-  try {
-    const status = readFileSync(`/proc/${pid}/status`, 'utf8')
-    const field = (name: string): string => new RegExp(`\\n${name}:\\t(.*)`).exec(status)?.[1] ?? ''
-    return {
-      mark: pid + NSPID_SEPARATOR + field('NSpid'),
-      state: field('State').charAt(0),
-      threads: Number(field('Threads'))
-    }
-  } catch {
-    return undefined
+  const status = processFileSync(pid, 'status')
+  if (status === undefined) return undefined
+  const field = (name: string): string => new RegExp(`\\n${name}:\\t(.*)`).exec(status)?.[1] ?? ''
+  return {
+    mark: pid + NSPID_SEPARATOR + field('NSpid'),
+    state: field('State').charAt(0),
+    threads: Number(field('Threads'))
   }
 }
 
 /** @returns false when the process has ended, or belongs to another user */
 export function signalProcess(pid: number, signal: NodeJS.Signals | 0): boolean {
-  try {
-    return process.kill(pid, signal)
-  } catch {
-    return false
-  }
+  return orUndefined(() => process.kill(pid, signal)) ?? false
 }
 
 /**
@@ -155,13 +145,17 @@ export function cpuWeight(niceness: number, defaultWeight: number): number {
 
 /** The children of one thread, oldest first; none if it has exited. */
 export function childProcesses(pid: number, thread: number | string = pid): number[] {
-  const listed = orUndefined(() => readFileSync(`/proc/${pid}/task/${thread}/children`, 'utf8'))
-  return (listed?.match(/\d+/g) ?? []).map(Number)
+  return (processFileSync(pid, `task/${thread}/children`)?.match(/\d+/g) ?? []).map(Number)
 }
 
 /** Reads `/proc/<pid>/<file>`; undefined if the process has exited. */
 export async function processFile(pid: number | string, file: string): Promise<string | undefined> {
   return await readFile(`/proc/${pid}/${file}`, 'utf8').catch(() => undefined)
+}
+
+/** Procfs does no disk I/O, and the thread pool would be ten times slower. */
+export function processFileSync(pid: number, file: string): string | undefined {
+  return orUndefined(() => readFileSync(`/proc/${pid}/${file}`, 'utf8'))
 }
 
 /**

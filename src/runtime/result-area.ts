@@ -1,5 +1,5 @@
 import { randomUUID } from 'node:crypto'
-import { constants } from 'node:fs'
+import { constants, type Dirent } from 'node:fs'
 import { chown, lstat, mkdir, open, opendir, readdir, readlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { comparePaths, pathProblem } from '../model/paths.ts'
@@ -173,13 +173,10 @@ export async function collectResults(
   for (const path of listed.paths) {
     signal.throwIfAborted()
     const handle = await open(join(root, path), FILE_OPEN_FLAGS).catch(ignoreUnreadable)
-    if (handle === undefined)
-      return {
-        failure: outputInvalidFailure(`the permissions of the result ${JSON.stringify(path)} forbid reading it`)
-      }
+    if (handle === undefined) return invalid(`the permissions of the result ${JSON.stringify(path)} forbid reading it`)
     try {
       const stat = await handle.stat()
-      if (!stat.isFile()) return { failure: outputInvalidFailure(`the result ${JSON.stringify(path)} is not a file`) }
+      if (!stat.isFile()) return invalid(`the result ${JSON.stringify(path)} is not a file`)
       bytes += stat.size
       if (bytes > limits.outputBytes) return { failure: outputBytesFailure(limits) }
       await collect({
@@ -208,19 +205,11 @@ async function list(root: string, limits: Limits): Promise<{ failure: Failure } 
       if (failure !== undefined) return { failure }
       // U+FFFD replaces invalid UTF-8, so the decoded name would not resolve
       const problem = path.includes('\ufffd') ? 'is not valid UTF-8' : pathProblem(path)
-      if (problem !== undefined)
-        return {
-          failure: outputInvalidFailure(`the name of the result ${JSON.stringify(path.slice(0, 200))} ${problem}`)
-        }
+      const shown = (): string => JSON.stringify(path.slice(0, 200))
+      if (problem !== undefined) return invalid(`the name of the result ${shown()} ${problem}`)
       if (entry.isDirectory()) pending.push(path)
       else if (entry.isFile()) paths.push(path)
-      else
-        return {
-          failure: outputInvalidFailure(
-            `the result ${JSON.stringify(path.slice(0, 200))} is ${kindOf(entry)}; ` +
-              'only files and directories can be results'
-          )
-        }
+      else return invalid(`the result ${shown()} is ${kindOf(entry)}; only files and directories can be results`)
       if (paths.length > limits.outputFiles || pending.length > limits.outputFiles)
         return { failure: outputFilesFailure(limits) }
     }
@@ -228,7 +217,9 @@ async function list(root: string, limits: Limits): Promise<{ failure: Failure } 
   return { paths: paths.sort(comparePaths) }
 }
 
-function kindOf(entry: { isSymbolicLink: () => boolean; isFIFO: () => boolean; isSocket: () => boolean }): string {
+const invalid = (message: string): { failure: Failure } => ({ failure: outputInvalidFailure(message) })
+
+function kindOf(entry: Dirent): string {
   if (entry.isSymbolicLink()) return 'a symbolic link'
   if (entry.isFIFO()) return 'a pipe'
   return entry.isSocket() ? 'a socket' : 'a device'

@@ -1,6 +1,6 @@
 import { createSemaphore } from '../util/limits/semaphore.ts'
 import { errorMessage } from '../model/errors.ts'
-import type { Limits, RunGate } from '../model/task.ts'
+import type { Limits, RunGate, TaskIo } from '../model/task.ts'
 import { isDiskLow } from '../fs/disk-reserve.ts'
 import {
   resultQuotaFailure,
@@ -11,6 +11,7 @@ import {
   timeoutFailure
 } from './failures.ts'
 import { RunClock } from './run-clock.ts'
+import type { LogCapture } from './log-capture.ts'
 
 /** Polling interval. */
 const CHECK_MS = 100
@@ -22,8 +23,12 @@ const MAX_PAUSED_CPU_MS = 10_000
 /** An app can block a directory listing, so keep two of libuv's four threads for the database and disk checks. */
 const checkLimiter = createSemaphore(2)
 
-interface RunBounds {
+/** What a program and a container both run under. */
+export interface RunBounds extends Pick<TaskIo, 'onCpu' | 'onStart'> {
   readonly limits: Limits
+  readonly logs: LogCapture
+  /** current CPU limit */
+  readonly cores: () => number
   readonly signal: AbortSignal
   readonly gate: RunGate | undefined
   /**
@@ -67,13 +72,11 @@ export class RunWatch {
   #isOver = false
   #giveUp: () => void = () => undefined
   /** resolves if the program survives being killed */
-  readonly lost = new Promise<void>(resolve => {
-    this.#giveUp = resolve
-  })
+  readonly lost = new Promise<void>(resolve => (this.#giveUp = resolve))
   /** why the program was killed, if it was */
   stopped: Failure | undefined
 
-  constructor({ limits, signal, gate, spentMs = 0 }: RunBounds, program: Watched) {
+  constructor({ limits, signal, gate, spentMs = 0 }: Omit<RunBounds, 'logs' | 'cores'>, program: Watched) {
     this.#spentMs = spentMs
     this.#program = program
     this.#gate = gate

@@ -17,7 +17,6 @@ const SANDBOX_DIRS = {
   OUTPUT_DIR: '/output'
 } as const
 
-/** A task's sandbox paths and environment. */
 interface TaskLayout {
   readonly inputDir: string
   readonly outputDir: string

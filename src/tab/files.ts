@@ -1,6 +1,7 @@
 import { errorMessage } from '../model/errors.ts'
 import type { TabDatabase } from './database.ts'
 import { fileUrl, TabError, type WorkerSettings } from './messages.ts'
+import { succeeds } from '../util/fallible.ts'
 
 /** Approximate size of all downloads. A compressed response does not tell its length in advance. */
 const EXPECTED_BYTES = 13_600_000
@@ -35,7 +36,8 @@ export class DownloadCache {
 
   async #cached(name: string, version: string, make: () => Promise<Blob>): Promise<Blob> {
     const known = await this.#database.get('cache', name).catch(() => undefined)
-    if (known?.version === version && (await isReadable(known.content))) return known.content
+    // a stored Blob is a file of its own, which a disk cleaner may have removed
+    if (known?.version === version && (await succeeds(known.content.slice(-1).arrayBuffer()))) return known.content
     const content = await make()
     // without space, the next visit only takes longer
     await this.#database.put('cache', { version, content }, name).catch(() => undefined)
@@ -57,15 +59,4 @@ export class DownloadCache {
       throw new TabError('DOWNLOAD_FAILED', `${name} could not be downloaded: ${errorMessage(error)}. Try again.`)
     }
   }
-}
-
-/** A stored Blob is a file of its own, which a disk cleaner may have removed. */
-async function isReadable(content: Blob): Promise<boolean> {
-  return await content
-    .slice(-1)
-    .arrayBuffer()
-    .then(
-      () => true,
-      () => false
-    )
 }

@@ -73,13 +73,13 @@ describe.runIf(process.platform === 'linux')('a compromised runner', () => {
     const stored = new Promise<void>(resolve => {
       store = resolve
     })
-    const [pause, resume] = [vi.fn(), vi.fn()]
-    const results = new ResultStream(() => stored, pause, resume)
+    const setPaused = vi.fn()
+    const results = new ResultStream(() => stored, setPaused)
     for (let i = 0; i < 10_000; i++) results.open(String(i), 0)
-    expect(pause).toHaveBeenCalledOnce()
+    expect(setPaused.mock.calls).toEqual([[true]])
     store()
     await results.finished()
-    expect(resume).toHaveBeenCalledOnce()
+    expect(setPaused.mock.calls).toEqual([[true], [false]])
   })
 
   it('cannot trigger JSON parsing with a file frame', () => {

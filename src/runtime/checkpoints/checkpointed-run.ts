@@ -7,16 +7,12 @@ import type { FailedOutcome, RunControl, RunGate, Task, TaskIo, TaskOutcome, Usa
 import { appFailure, cancelledFailure, type Failure, timeoutFailure, withoutRun } from '../failures.ts'
 import { watchPauses } from '../pause-watch.ts'
 import { CheckpointPolicy } from './policy.ts'
-import type { EarlierCheckpoint, TaskState } from './task-state.ts'
+import type { EarlierCheckpoint, StateOptions, TaskState } from './task-state.ts'
 
 /** Where a task's checkpoints go, and what interrupts it. */
-export interface CheckpointKeeper {
-  /** see `PackOptions` */
-  readonly identity: string
+export interface CheckpointKeeper extends Pick<StateOptions, 'identity' | 'workingBytes'> {
   /** `ranMs` is this attempt's run time up to it */
   readonly earlier?: (EarlierCheckpoint & { readonly ranMs: number }) | undefined
-  /** see `StateOptions` */
-  readonly workingBytes: number
   /** Reads a checkpoint while the task is frozen. */
   readonly store: (data: AsyncIterable<Uint8Array>) => Promise<BlobRef>
   /** Makes a stored checkpoint the task's latest. */

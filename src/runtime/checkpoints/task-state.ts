@@ -2,7 +2,7 @@ import { sha256Hex } from '#crypto'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { Task } from '../../model/task.ts'
-import { packOpaque, unpackOpaque } from './records.ts'
+import { packOpaque, type PackOptions, unpackOpaque } from './records.ts'
 
 /** A stored checkpoint to start from. */
 export interface EarlierCheckpoint {
@@ -10,10 +10,7 @@ export interface EarlierCheckpoint {
   readonly open: () => AsyncIterable<Uint8Array>
 }
 
-export interface StateOptions {
-  /** see `PackOptions` */
-  readonly identity: string
-  readonly maxBytes: number
+export interface StateOptions extends PackOptions {
   /** disk space for the directory while the task runs, which may hold an old and a new copy */
   readonly workingBytes: number
   readonly earlier?: EarlierCheckpoint | undefined

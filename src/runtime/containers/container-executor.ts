@@ -16,7 +16,14 @@ import type {
   TaskOutcome,
   ImageRequest
 } from '../../model/task.ts'
-import { cancelledFailure, type Failure, memoryFailure, sandboxFailure, withoutRun } from '../failures.ts'
+import {
+  cancelledFailure,
+  type Failure,
+  memoryFailure,
+  sandboxFailure,
+  transportFailure,
+  withoutRun
+} from '../failures.ts'
 import { processMark } from '../processes.ts'
 import { bubblewrapFeatures } from '../sandbox/bubblewrap.ts'
 import { detectIsolation } from '../sandbox/isolation.ts'
@@ -35,7 +42,7 @@ import {
 import { type ContainerGpuLimits, gpuCountOf } from '../../model/gpu.ts'
 import { containerGpuLimits } from '../gpus/containers.ts'
 import { GpuPool } from '../gpus/pool.ts'
-import { importEmptyImage, SELF_TEST_CONTAINER, selfTestHint, selfTestProgram } from './self-test.ts'
+import { importEmptyImage, SELF_TEST_CONTAINER, SELF_TEST_HINTS, selfTestProgram } from './self-test.ts'
 import { closeWorkspace, openWorkspace, type Workspace } from './workspace.ts'
 import { ImageGone, runInContainer, type TaskHost } from './task-in-container.ts'
 import { CAN_PIN_PROGRAMS } from '../programs/cpu-affinity.ts'
@@ -147,7 +154,8 @@ export class ContainerExecutor implements Executor {
     if (this.#workspace === undefined) return undefined
     const { engine, egress } = this.#workspace
     return {
-      runtimes: this.#runtimes(engine.info.runtimes),
+      // only the configured runtime, because another may give weaker isolation
+      runtimes: engine.info.runtimes.filter(name => name === this.#options.runtime),
       egress: egress !== undefined,
       pinsCpus: engine.info.pinsCpus === true,
       gpus,
@@ -224,20 +232,16 @@ export class ContainerExecutor implements Executor {
   }
 
   async #openDirect(signal: AbortSignal): Promise<void> {
-    const { scratchDir, rules, coresPerSlot, slots, cores = coresPerSlot * slots, niceness, runtime } = this.#options
+    const { coresPerSlot, slots, cores = coresPerSlot * slots, runtime } = this.#options
     if (runtime !== undefined)
       throw new NightshiftError('NS_E_PLATFORM', `containers must run in ${runtime} here, which needs an engine`, {
         remedy: 'start Docker; the worker retries automatically'
       })
     const direct = await DirectContainers.open({
-      scratchDir,
-      rules,
-      imageNames: this.#options.imageNames,
+      ...this.#options,
       slots: this.#slots,
       gpus: this.#gpus,
-      coresPerSlot,
       cores,
-      niceness: niceness ?? (() => 0),
       log: this.#log
     })
     try {
@@ -258,21 +262,9 @@ export class ContainerExecutor implements Executor {
   }
 
   async #openEngine(socket: string, signal: AbortSignal): Promise<void> {
-    const { node, scratchDir, rules } = this.#options
+    const onTraffic = (bytes: number): number => (this.#used.trafficBytes += bytes)
     const workspace = await openWorkspace(
-      {
-        socket,
-        node,
-        mark: this.#mark,
-        scratchDir,
-        rules,
-        imageNames: this.#options.imageNames,
-        egress: this.#options.egress === true,
-        runtime: this.#options.runtime,
-        seenAt: this.#options.seenAt ?? (() => []),
-        onTraffic: bytes => (this.#used.trafficBytes += bytes),
-        log: this.#log
-      },
+      { ...this.#options, socket, mark: this.#mark, onTraffic, log: this.#log },
       signal
     )
     try {
@@ -325,7 +317,7 @@ export class ContainerExecutor implements Executor {
     if (image === undefined || (this.#workspace ?? this.#direct)?.images.wasDamaged(image, startedAt) !== true)
       return outcome
     const message = `this machine's copy of the image ${image.reference} was damaged`
-    return withoutRun({ failureClass: 'transport', code: 'IMAGE_UNAVAILABLE', message })
+    return withoutRun(transportFailure('IMAGE_UNAVAILABLE', message))
   }
 
   async fetchImage(
@@ -381,7 +373,7 @@ export class ContainerExecutor implements Executor {
         this.#hasInit = init
         const failure = await selfTestFailure(run, 'docker', selfTestProgram(), signal)
         if (failure === undefined) return
-        const why = failure.message + selfTestHint(failure.exitCode)
+        const why = failure.message + (SELF_TEST_HINTS[failure.exitCode ?? 0] ?? '')
         if (init && /init/.test(why)) {
           this.#log(`Containers run without an init process: ${why}`)
           continue
@@ -451,14 +443,9 @@ export class ContainerExecutor implements Executor {
     }
   }
 
-  /** Offers only the configured runtime, because another may give weaker isolation. */
-  #runtimes(known: readonly string[]): readonly string[] {
-    return known.filter(name => name === this.#options.runtime)
-  }
-
   /** The reason to reject a task, if any. */
   #refusal(task: Task, container: ContainerTask): Failure | undefined {
-    const refuse = (message: string): Failure => ({ failureClass: 'transport', code: 'SANDBOX_UNAVAILABLE', message })
+    const refuse = (message: string): Failure => transportFailure('SANDBOX_UNAVAILABLE', message)
     if (container.network !== 'none' && container.isOwn !== true && this.features?.egress !== true)
       return refuse('the task asks for network egress, which this machine does not allow')
     const runtime = container.runtime

@@ -9,7 +9,7 @@ import type { Mount } from '../task-dirs.ts'
 import { APP_DIR, SHARED_CACHE_DIR, USER_CACHE_DIR } from '../task-layout.ts'
 import type { EngineInfo } from './engine.ts'
 import { withShortPath } from './image-setup.ts'
-import { sandboxFailure, TaskFailure } from '../failures.ts'
+import { sandboxFailure, TaskFailure, transportFailure } from '../failures.ts'
 import type { GpuAccess } from '../../model/gpu.ts'
 import { engineGpuEdits } from '../gpus/containers.ts'
 
@@ -174,11 +174,12 @@ function volumesOf({ volumes, mounts, container }: ContainerPlan): readonly stri
     volumes.length > MAX_VOLUMES ||
     [...volumes, ...mounts.map(({ target }) => target)].some(path => path.includes(':'))
   )
-    throw new TaskFailure({
-      failureClass: 'transport',
-      code: 'IMAGE_REFUSED',
-      message: `the image ${container.image.reference} declares more than ${MAX_VOLUMES} volumes, or one with a colon`
-    })
+    throw new TaskFailure(
+      transportFailure(
+        'IMAGE_REFUSED',
+        `the image ${container.image.reference} declares more than ${MAX_VOLUMES} volumes, or one with a colon`
+      )
+    )
   return volumes.map(path => posix.normalize(path).replace(/(?<=.)\/$/, ''))
 }
 

@@ -1,11 +1,9 @@
-import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import type { Readable } from 'node:stream'
 import { finished } from 'node:stream/promises'
-import { promisify } from 'node:util'
 import type Docker from 'dockerode'
 import { errorMessage } from '../../model/errors.ts'
-import type { Limits, LogStream, RunGate, TaskIo } from '../../model/task.ts'
+import type { LogStream } from '../../model/task.ts'
 import { abortable, deadline } from '../../util/deadline.ts'
 import {
   resultQuotaFailure,
@@ -19,16 +17,17 @@ import type { LogCapture } from '../log-capture.ts'
 import { userCoreLimitBytes, processFile } from '../processes.ts'
 import { DeletedFiles } from '../programs/process-tree.ts'
 import type { ProgramEnd } from '../programs/program-outcome.ts'
-import { RunWatch, type Watched } from '../run-watch.ts'
+import { type RunBounds, RunWatch, type Watched } from '../run-watch.ts'
 import { nanoCpus } from './container-spec.ts'
 import { libpodRequest, engineGone, type EngineInfo, engineIsGone, killProcesses, statusOf } from './engine.ts'
 import type { ResultArea } from '../result-area.ts'
 import type { SocketLimits } from './socket-limits.ts'
 import type { UsageReader } from './usage.ts'
+import { runFile } from '../../util/run-file.ts'
+import { succeeds } from '../../util/fallible.ts'
 
-interface RunBounds {
+interface ContainerBounds extends RunBounds {
   readonly engine: Pick<EngineInfo, 'name' | 'rootless' | 'limitsMemory'>
-  readonly limits: Limits
   readonly area: ResultArea
   readonly usage: UsageReader
   readonly sockets: Pick<SocketLimits, 'around'>
@@ -38,15 +37,6 @@ interface RunBounds {
   readonly beforeStart?: ((container: Docker.Container) => Promise<void>) | undefined
   /** installs the firewall once PID 1 runs; the container is killed if this fails */
   readonly fence?: ((pid: number, containerId: string) => Promise<void>) | undefined
-  readonly logs: LogCapture
-  readonly signal: AbortSignal
-  readonly gate: RunGate | undefined
-  /** see `RunWatch` */
-  readonly spentMs?: number
-  /** current CPU limit */
-  readonly cores: () => number
-  readonly onCpu?: TaskIo['onCpu']
-  readonly onStart?: TaskIo['onStart']
   /** CPU limit at creation, which may be long before the container gets a slot */
   readonly madeCores: number
 }
@@ -66,7 +56,7 @@ export class ProgramMissing extends Error {
  * Runs a container to completion and captures its output. Kills it on abort or when it exceeds a task limit.
  * @throws ProgramMissing if its program could not start
  */
-export async function runContainer(container: Docker.Container, bounds: RunBounds): Promise<ProgramEnd> {
+export async function runContainer(container: Docker.Container, bounds: ContainerBounds): Promise<ProgramEnd> {
   const { engine, limits, signal, logs } = bounds
   let output: Output | undefined
   const running = new RunningContainer(container, bounds)
@@ -130,7 +120,7 @@ async function disableCoreDumps(container: Docker.Container): Promise<void> {
   // the pid is meaningless here if the engine runs in a VM
   if ((await processFile(Pid, 'mountinfo'))?.includes(container.id) !== true) return
   const args = [`--pid=${Pid}`, `--core=${userCoreLimitBytes()}`]
-  await promisify(execFile)('prlimit', args, { timeout: COMMAND_TIMEOUT_MS }).catch((error: unknown) => {
+  await runFile('prlimit', args, { timeout: COMMAND_TIMEOUT_MS }).catch((error: unknown) => {
     throw new TaskFailure(sandboxFailure(`it needs prlimit of the package "util-linux": ${errorMessage(error)}`))
   })
 }
@@ -180,7 +170,7 @@ const PAUSE_EXIT_TIMEOUT_MS = 1000
 class RunningContainer implements Watched {
   readonly dir: string
   readonly #container: Docker.Container
-  readonly #bounds: RunBounds
+  readonly #bounds: ContainerBounds
   readonly #deleted: DeletedFiles
   #firstProcess: number | undefined
   /** the limit last requested from the engine */
@@ -190,7 +180,7 @@ class RunningContainer implements Watched {
   /** as observed by `pollOomKills` */
   ranOutOfMemory = Promise.resolve(false)
 
-  constructor(container: Docker.Container, bounds: RunBounds) {
+  constructor(container: Docker.Container, bounds: ContainerBounds) {
     this.#container = container
     this.#bounds = bounds
     this.#requestedCores = this.#appliedCores = bounds.madeCores
@@ -248,10 +238,7 @@ class RunningContainer implements Watched {
   }
 
   async #endsWithin(ms: number): Promise<boolean> {
-    return await abortable(this.#container.wait(), deadline(ms)).then(
-      () => true,
-      () => false
-    )
+    return await succeeds(abortable(this.#container.wait(), deadline(ms)))
   }
 
   /** Applies the current CPU limit. Not every runtime supports that; a task left far above it is cancelled. */

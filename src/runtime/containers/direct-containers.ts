@@ -1,7 +1,5 @@
-import { execFile } from 'node:child_process'
 import { chmod, chown, mkdir, readdir, rmdir } from 'node:fs/promises'
 import { join, relative } from 'node:path'
-import { promisify } from 'node:util'
 import type { Limiter } from '../../util/limits/limiter.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
@@ -28,20 +26,20 @@ import { TaskImages } from './task-images.ts'
 import { containerApps, openScratch } from './workspace.ts'
 import { failureOf } from './engine.ts'
 import type { GpuDevice, GpuPool } from '../gpus/pool.ts'
+import { runFile } from '../../util/run-file.ts'
 
-const run = promisify(execFile)
 const COMMAND_TIMEOUT_MS = 10_000
 
 interface DirectOptions {
   readonly scratchDir: string
   readonly rules: ImageRules
-  readonly imageNames: (() => OwnerRules['images'] | undefined) | undefined
+  readonly imageNames?: () => OwnerRules['images'] | undefined
   readonly slots: Limiter
   readonly gpus: GpuPool
   readonly coresPerSlot: number
   readonly cores: number
   /** scheduling priority, 0 to 19 */
-  readonly niceness: () => number
+  readonly niceness?: () => number
   readonly log: (message: string) => void
 }
 
@@ -67,21 +65,19 @@ export class DirectContainers {
 
   private constructor(
     options: DirectOptions,
-    parts: {
-      shared: SharedDir
-      store: DirectoryImageStore
-      images: TaskImages
-      areas: ResultAreas
-      groups: ControlGroups | undefined
-    }
+    shared: SharedDir,
+    store: DirectoryImageStore,
+    images: TaskImages,
+    areas: ResultAreas,
+    groups: ControlGroups | undefined
   ) {
     this.#options = options
-    this.#shared = parts.shared
-    this.#store = parts.store
-    this.images = parts.images
-    this.areas = parts.areas
-    this.#groups = parts.groups
-    this.#apps = containerApps(parts.shared.path, options.rules)
+    this.#shared = shared
+    this.#store = store
+    this.images = images
+    this.areas = areas
+    this.#groups = groups
+    this.#apps = containerApps(shared.path, options.rules)
   }
 
   /** Cleans up after a crashed node. Throws NS_E_PLATFORM if bubblewrap does not work. */
@@ -101,13 +97,8 @@ export class DirectContainers {
       const groups = await ControlGroups.open()
       const areas = await openScratch(shared.path, OWNER, isRoot ? OWNER.gid : undefined)
       const store = await DirectoryImageStore.open(join(shared.path, UNPACKED_IMAGES_DIR), isRoot ? OWNER : undefined)
-      return new DirectContainers(options, {
-        shared,
-        store,
-        areas,
-        images: await TaskImages.open({ store, rules, names: imageNames, dir: shared.path, log }),
-        groups
-      })
+      const images = await TaskImages.open({ store, rules, names: imageNames, dir: shared.path, log })
+      return new DirectContainers(options, shared, store, images, areas, groups)
     } catch (error) {
       await shared.close()
       throw error
@@ -210,7 +201,7 @@ export class DirectContainers {
         cores: () => Math.min(container.cores ?? coresPerSlot, cores, io.cores?.() ?? cores),
         cpus: task.cpus,
         onCpu: io.onCpu,
-        niceness: niceness(),
+        niceness: niceness?.() ?? 0,
         onStart: io.onStart,
         isWarm: task.attach !== undefined,
         gate: io.gate,
@@ -255,7 +246,7 @@ async function openSharedDir(scratchDir: string): Promise<SharedDir> {
   const path = join(SHARED_PATHS, `${processMark() ?? `${process.pid}-0`}.${++opened}`)
   await mkdir(path, { mode: 0o711 })
   try {
-    await run('mount', ['--bind', scratchDir, path], { timeout: COMMAND_TIMEOUT_MS })
+    await runFile('mount', ['--bind', scratchDir, path], { timeout: COMMAND_TIMEOUT_MS })
   } catch (error) {
     await rmdir(path)
     throw new NightshiftError('NS_E_PLATFORM', `cannot mount the container scratch directory: ${errorMessage(error)}`, {
@@ -266,7 +257,7 @@ async function openSharedDir(scratchDir: string): Promise<SharedDir> {
 }
 
 async function unmount(path: string): Promise<void> {
-  await run('umount', ['--lazy', '--recursive', path], { timeout: COMMAND_TIMEOUT_MS }).catch(() => undefined)
+  await runFile('umount', ['--lazy', '--recursive', path], { timeout: COMMAND_TIMEOUT_MS }).catch(() => undefined)
   // not recursive, so nothing is deleted if the unmount failed
   await rmdir(path).catch(() => undefined)
 }

@@ -2,23 +2,14 @@ import type { Limits, Variables } from '../../model/task.ts'
 import { MIB } from '../../model/units.ts'
 import type { ControlGroup } from '../programs/control-groups.ts'
 import type { ProgramCommand } from '../programs/program-run.ts'
-import {
-  bubblewrapArgs,
-  bubblewrapFeatures,
-  bubblewrapFor,
-  devArgs,
-  GPU_PROC_ARGS,
-  PROC_ARGS,
-  programFilter,
-  tmpfsArgs
-} from '../sandbox/bubblewrap.ts'
+import { bubblewrapFor, programSandbox } from '../sandbox/bubblewrap.ts'
 import { APP_DIR } from '../task-layout.ts'
 import { type AppOverlay, imageAppArgs } from './app-overlay.ts'
 import { SHM_BYTES, DEV_PTS, tmpBytes, VOLUME_MIB } from './container-spec.ts'
 import type { ContainerStart } from './container-start.ts'
 import type { ReadyImage } from './image-store.ts'
 import type { GpuAccess } from '../../model/gpu.ts'
-import { gpuBindArgs, gpuEnvironment } from '../gpus/injection.ts'
+import { DEFAULT_IMAGE_PATH, gpuBindArgs, gpuEnvironment } from '../gpus/injection.ts'
 
 const NOBODY = '65534'
 /** Host gid of a root node's containers. Systems leave it unassigned, whereas many services share `nobody`'s. */
@@ -42,10 +33,8 @@ export async function directCommand(run: DirectRun): Promise<ProgramCommand> {
   const { image, start, overlay, command, limits, group, hasNetwork, gpus = [] } = run
   const memory = limits.memoryMiB * MIB
   const tmp = tmpBytes(limits)
-  const env = { PATH: DEFAULT_PATH, ...image.env, ...run.env }
-  const features = await bubblewrapFeatures()
-  const filter = await programFilter(hasNetwork)
-  const tmpfs = (path: string, bytes: number): readonly string[] => tmpfsArgs(features, path, bytes)
+  const env = { PATH: DEFAULT_IMAGE_PATH, ...image.env, ...run.env }
+  const { filter, baseArgs, procAndDevArgs, tmpfs } = await programSandbox(hasNetwork, gpus.length > 0)
   // volumes can lie in one another
   const mounts = [
     ...start.volumes.map(target => ({ target, args: tmpfs(target, VOLUME_MIB * MIB) })),
@@ -56,12 +45,10 @@ export async function directCommand(run: DirectRun): Promise<ProgramCommand> {
   ].sort((a, b) => a.target.length - b.target.length)
   const [file = '', ...args] = [
     ...(process.getuid?.() === 0 ? [...AS_NOBODY, ...bubblewrapFor(Number(NOBODY))] : bubblewrapFor()),
-    ...(await bubblewrapArgs(filter)),
-    ...(hasNetwork ? ['--share-net'] : []),
+    ...baseArgs,
     ...['--ro-bind', image.id, '/'],
     ...(hasNetwork ? ['--ro-bind-try', RESOLV_CONF, RESOLV_CONF] : []),
-    ...(gpus.length > 0 ? GPU_PROC_ARGS : PROC_ARGS),
-    ...devArgs(features),
+    ...procAndDevArgs,
     ...tmpfs('/dev/shm', Math.min(SHM_BYTES, Math.floor(memory / 2))),
     ...['--tmpfs', DEV_PTS, '--remount-ro', DEV_PTS],
     ...['--tmpfs', '/extra', '--tmpfs', '/sys', '--ro-bind-try', CPUS, CPUS],
@@ -88,8 +75,6 @@ export async function directCommand(run: DirectRun): Promise<ProgramCommand> {
 
 /** The container user must not map to root on the host. */
 const AS_NOBODY = ['setpriv', '--reuid', NOBODY, '--regid', String(CONTAINER_GROUP), '--clear-groups', '--']
-
-const DEFAULT_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
 
 const RESOLV_CONF = '/etc/resolv.conf'
 

@@ -32,7 +32,6 @@ interface ImageRecord extends ReadyImage {
   readonly layout?: number
 }
 
-/** In-memory index entry. */
 interface IndexEntry extends CachedTaskImage {
   readonly from: string
   readonly layers: ReadonlySet<string>

@@ -30,11 +30,7 @@ export async function* engineArchive(
     diffIds.push(diffId)
   }
   yield wholeFile('config.json', configOf(image, architecture, setup, diffIds))
-  yield manifestFile(
-    name,
-    'config.json',
-    diffIds.map((_, i) => `${i}.tar`)
-  )
+  yield manifestFile(name, 'config.json', diffIds.length)
 }
 
 /** A trusted image's unmodified layers, which the engine can share between images, followed by the top layer. */

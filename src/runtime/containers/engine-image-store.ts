@@ -9,7 +9,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import type { Image } from '../../model/machine.ts'
 import { DISK_CHECK_INTERVAL_BYTES, isDiskLow, RESERVE_BYTES } from '../../fs/disk-reserve.ts'
 import { removeTree } from '../../fs/remove-tree.ts'
-import { diskFull, TaskFailure } from '../failures.ts'
+import { diskFull, TaskFailure, transportFailure } from '../failures.ts'
 import { UNPACKED_IMAGES_DIR } from './directories.ts'
 import { engineArchive, type EngineLayer, originalLayers, SETUP_LABEL } from './engine-archive.ts'
 import { libpodRequest, type ContainerEngine, statusOf } from './engine.ts'
@@ -44,7 +44,6 @@ const NOTHING: ImageDiskUsage = { bytes: 0, files: 0 }
 /** Another task loaded the image in the meantime. */
 class AlreadyLoaded extends Error {}
 
-/** Images in a container engine. */
 export class EngineImageStore implements ImageStore {
   readonly copiesLayers: boolean
   readonly #engine: ContainerEngine
@@ -115,11 +114,12 @@ export class EngineImageStore implements ImageStore {
     if (info.name !== 'podman' || Number.parseInt(info.version) >= 5) return
     const { Annotations } = (await libpodRequest(api, 'GET', `images/${id}/json`)) as { Annotations?: object | null }
     if (Object.keys(Annotations ?? {}).some(name => RUNTIME_ANNOTATION.test(name)))
-      throw new TaskFailure({
-        failureClass: 'transport',
-        code: 'IMAGE_REFUSED',
-        message: `the image ${reference} is in this machine's Podman with annotations that change its container`
-      })
+      throw new TaskFailure(
+        transportFailure(
+          'IMAGE_REFUSED',
+          `the image ${reference} is in this machine's Podman with annotations that change its container`
+        )
+      )
   }
 
   async load(image: Image, content: ImageContent, signal: AbortSignal): Promise<void> {

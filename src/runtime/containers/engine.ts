@@ -8,7 +8,7 @@ import { promisify } from 'node:util'
 import Docker from 'dockerode'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { abortable, deadline } from '../../util/deadline.ts'
-import { cancelledFailure, diskFull, type Failure, sandboxFailure, TaskFailure } from '../failures.ts'
+import { cancelledFailure, diskFull, type Failure, nodeFailure, sandboxFailure, TaskFailure } from '../failures.ts'
 import { endAllProcesses } from '../first-process.ts'
 import { hasThreads, isAlive, markByNsPids, processFile, signalProcess } from '../processes.ts'
 
@@ -188,6 +188,13 @@ export function statusOf(error: unknown): number | undefined {
   return (error as { statusCode?: number }).statusCode
 }
 
+/** A rejection handler that turns these statuses into undefined, and rethrows any other error. */
+export function ignoreStatus(...statuses: readonly number[]): (error: unknown) => undefined {
+  return error => {
+    if (!statuses.includes(statusOf(error) ?? 0)) throw error
+  }
+}
+
 /** The failure of a task whose run threw `error`. */
 export function failureOf(error: unknown, signal: AbortSignal): Failure {
   if (error instanceof TaskFailure) return error.failure
@@ -198,11 +205,7 @@ export function failureOf(error: unknown, signal: AbortSignal): Failure {
 }
 
 export function engineGone(): Failure {
-  return {
-    failureClass: 'node',
-    code: 'ENGINE_GONE',
-    message: 'the container engine of this machine stopped answering while the task ran'
-  }
+  return nodeFailure('ENGINE_GONE', 'the container engine of this machine stopped answering while the task ran')
 }
 
 export const LABEL = {
@@ -291,13 +294,8 @@ export async function removeContainer(engine: ContainerEngine, id: string, signa
 }
 
 async function removeFromEngine(container: Docker.Container): Promise<void> {
-  try {
-    await container.remove({ force: true, v: true })
-  } catch (error) {
-    const status = statusOf(error)
-    // 404: it is gone; 409: it is being removed
-    if (status !== 404 && status !== 409) throw error
-  }
+  // 404: it is gone; 409: it is being removed
+  await container.remove({ force: true, v: true }).catch(ignoreStatus(404, 409))
 }
 
 /** Standalone version of `removeContainer` for all containers with a label. Runs after the node has died. */
@@ -339,15 +337,9 @@ ask('GET', '/containers/json?all=1&filters=' + encodeURIComponent(filters), text
  */
 export function guardContainers(socket: string, mark: string): () => void {
   const filters = JSON.stringify({ label: [`${LABEL.process}=${mark}`] })
-  const child = spawn(
-    '/bin/sh',
-    ['-c', 'read end; exec "$@"', 'sh', process.execPath, '-e', CLEANUP_SCRIPT, socket, filters],
-    {
-      stdio: ['pipe', 'ignore', 'ignore'],
-      // must survive signals to the node's process group, such as Ctrl-C
-      detached: true
-    }
-  )
+  const args = ['-c', 'read end; exec "$@"', 'sh', process.execPath, '-e', CLEANUP_SCRIPT, socket, filters]
+  // detached: it must survive signals to the node's process group, such as Ctrl-C
+  const child = spawn('/bin/sh', args, { stdio: ['pipe', 'ignore', 'ignore'], detached: true })
   // without the watchdog, the next node start cleans up
   child.on('error', () => undefined)
   child.unref()

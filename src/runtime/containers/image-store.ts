@@ -31,7 +31,6 @@ export interface ReadyImage extends ImageSetup {
   readonly copy?: ImageDiskUsage | undefined
 }
 
-/** A cached task image. */
 export interface CachedTaskImage {
   /** hash of its config */
   readonly key: string

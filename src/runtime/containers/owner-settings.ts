@@ -2,27 +2,19 @@ import { join } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
 import { DEFAULT_IMAGE_RULES, type ImageRules, type OwnerRules } from '../../model/owner-rules.ts'
 import type { Logger } from '../../util/logger.ts'
-import { ContainerExecutor } from './container-executor.ts'
+import { ContainerExecutor, type ContainerExecutorOptions } from './container-executor.ts'
 import { CONTAINER_SCRATCH_DIR } from './directories.ts'
-import type { GpuPool } from '../gpus/pool.ts'
 
-/** The machine owner's container settings. */
-export interface ContainerOptions {
+export interface ContainerOptions extends Pick<
+  ContainerExecutorOptions,
+  'ofOthers' | 'needsCgroups' | 'socket' | 'rules' | 'runtime'
+> {
   /** false: no containers, even when an engine runs */
   readonly enabled: boolean
-  /** also accept containers from members and untrusted peers; default false */
-  readonly ofOthers?: boolean
-  /** `ofOthers` holds only where cgroups limit them; default false */
-  readonly needsCgroups?: boolean
-  /** the engine's socket; default: the first that exists */
-  readonly socket?: string
-  readonly rules: ImageRules
   /** allowlist and denylist applied in addition to the owner's settings */
   readonly names?: OwnerRules['images']
   /** let tasks request internet access, excluding the local network */
   readonly egress: boolean
-  /** an OCI runtime that every container must use */
-  readonly runtime?: string
 }
 
 export const NO_CONTAINERS: ContainerOptions = { enabled: false, rules: DEFAULT_IMAGE_RULES, egress: false }
@@ -54,23 +46,21 @@ export function withinDisk(options: ContainerOptions, ownerRules: () => OwnerRul
   )
 }
 
-interface ContainerHost {
+type HostFields =
+  | 'node'
+  | 'slots'
+  | 'gpus'
+  | 'gpusNeedEngine'
+  | 'isOnlyForOthers'
+  | 'niceness'
+  | 'imageNames'
+  | 'seenAt'
+
+interface ContainerHost extends Pick<ContainerExecutorOptions, HostFields> {
   readonly dataDir: string
-  readonly node: string
-  readonly slots: number
   readonly cores: number
   /** default: an equal share */
   readonly coresPerSlot?: number
-  readonly gpus?: GpuPool
-  readonly gpusNeedEngine?: boolean
-  /** none of the owner's containers will run; default false */
-  readonly isOnlyForOthers?: boolean
-  /** scheduling priority of containers, 0 to 19 */
-  readonly niceness?: () => number
-  /** the owner's image allowlist and denylist; default: allow all */
-  readonly imageNames?: () => OwnerRules['images'] | undefined
-  /** this machine's public addresses as observed by peers; default: none */
-  readonly seenAt?: () => readonly string[]
   readonly log: Logger
 }
 

@@ -8,7 +8,7 @@ import type { ContainerTask, InputFile } from '../../model/task.ts'
 import { isAlive } from '../processes.ts'
 import { inMemory } from '../self-test.ts'
 import type { ReadyImage } from './image-store.ts'
-import { type ContainerEngine, statusOf } from './engine.ts'
+import { type ContainerEngine, ignoreStatus } from './engine.ts'
 
 const REPOSITORY = 'localhost/nightshift/self-test'
 
@@ -19,22 +19,14 @@ export const SELF_TEST_CONTAINER: ContainerTask = {
   gpus: []
 }
 
-/** Diagnoses the self-test program's exit code. */
-export function selfTestHint(exitCode: number | undefined): string {
-  switch (exitCode) {
-    case 11:
-      return (
-        ": the task's directory is not visible in the container; " +
-        'the engine must run on this machine and see the data directory'
-      )
-    case 12:
-      return (
-        ": the results directory cannot be written by the container's user; " +
-        'engines that remap users (userns-remap) are not supported'
-      )
-    default:
-      return ''
-  }
+/** Diagnoses of the self-test program's exit codes. */
+export const SELF_TEST_HINTS: Readonly<Record<number, string>> = {
+  11:
+    ": the task's directory is not visible in the container; " +
+    'the engine must run on this machine and see the data directory',
+  12:
+    ": the results directory cannot be written by the container's user; " +
+    'engines that remap users (userns-remap) are not supported'
 }
 
 /** Imports an empty image for one self-test. The caller must remove it. */
@@ -54,11 +46,7 @@ export async function importEmptyImage(
 }
 
 async function removeImage(engine: ContainerEngine, name: string): Promise<void> {
-  try {
-    await engine.api.getImage(name).remove({ force: true })
-  } catch (error) {
-    if (statusOf(error) !== 404) throw error
-  }
+  await engine.api.getImage(name).remove({ force: true }).catch(ignoreStatus(404))
 }
 
 /** Removes the images of self-tests whose node was killed. */

@@ -15,7 +15,7 @@ import { ContentProvenance } from '../../storage/content-provenance.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
 import { isDiskLow, RESERVE_BYTES } from '../../fs/disk-reserve.ts'
 import { SharedLoad } from '../../util/shared-load.ts'
-import { diskFull, type Failure, TaskFailure } from '../failures.ts'
+import { diskFull, type Failure, TaskFailure, transportFailure } from '../failures.ts'
 import { engineIsGone } from './engine.ts'
 import type { ImageContent, ImageStore, ReadyImage } from './image-store.ts'
 import { abortable } from '../../util/deadline.ts'
@@ -52,11 +52,7 @@ interface ImageOptions {
 
 /** LRU cache of task images. Each image is fetched once and verified. */
 export class TaskImages {
-  readonly #store: ImageStore
-  readonly #rules: ImageRules
-  readonly #names: ImageOptions['names']
-  readonly #dir: string
-  readonly #log: (message: string) => void
+  readonly #options: ImageOptions
   readonly #loading = new Map<string, SharedLoad<ReadyImage>>()
   readonly #ready = new Map<string, ReadyImage>()
   readonly #refCounts = new Map<string, number>()
@@ -76,12 +72,9 @@ export class TaskImages {
   #lastEviction = { quotaBytes: Infinity, retryAtMs: Infinity }
   #timer: NodeJS.Timeout | undefined
 
-  private constructor({ store, rules, names, dir, log }: ImageOptions) {
-    this.#store = store
-    this.#rules = rules
-    this.#names = names
-    this.#dir = dir
-    this.#log = log
+  private constructor(options: ImageOptions) {
+    const { store, log } = options
+    this.#options = options
     this.#checks = new ImageChecks(store, async key => {
       this.#ready.delete(key)
       if (await store.remove(key)) log(`Removed the image ${key}, whose copy failed its check or gave a wrong result`)
@@ -93,13 +86,13 @@ export class TaskImages {
     await images.#evict()
     // loads trigger eviction, but a worker at its disk limit accepts no task that would load an image
     images.#timer = setInterval(() => {
-      images.#evictIfDue().catch((error: unknown) => images.#log(errorMessage(error)))
+      images.#evictIfDue().catch((error: unknown) => images.#options.log(errorMessage(error)))
     }, QUOTA_POLL_MS).unref()
     return images
   }
 
   async #evictIfDue(): Promise<void> {
-    const { quotaBytes } = this.#rules
+    const { quotaBytes } = this.#options.rules
     const isLowered = quotaBytes < this.#lastEviction.quotaBytes
     const isRetryDue = Date.now() >= this.#lastEviction.retryAtMs
     // set first, because an eviction can outlast the polling interval
@@ -132,14 +125,14 @@ export class TaskImages {
     sender = from,
     isTrusted = false
   ): Promise<ReadyImage> {
-    const refusal = sizeRefusal(image, this.#rules) ?? (await this.#nameRefusal(image, signal))
+    const refusal = sizeRefusal(image, this.#options.rules) ?? (await this.#nameRefusal(image, signal))
     if (refusal !== undefined) throw new TaskFailure(refusal)
     const key = image.config.sha256
-    const { maxBytes } = this.#rules
+    const { maxBytes } = this.#options.rules
     this.#refCounts.set(key, (this.#refCounts.get(key) ?? 0) + 1)
     try {
       await abortable(this.#checks.check(key, (this.#refCounts.get(key) ?? 0) > 1), signal)
-      const cached = this.#ready.get(key) ?? (await this.#store.find(key))
+      const cached = this.#ready.get(key) ?? (await this.#options.store.find(key))
       if (cached === undefined && maxBytes <= (this.#oversized.get(contentKey(image)) ?? -1)) throw tooLarge()
       // proof of possession: knowing a hash must not grant access to an image cached for someone else
       if (cached !== undefined && source !== undefined && sender !== '' && !this.#given.has(sender, key))
@@ -157,19 +150,17 @@ export class TaskImages {
       const why = refusedHere
         ? `unpacks to more than the ${roundedMib(maxBytes)} MiB this machine allows`
         : `could not be fetched: ${errorMessage(error)}`
-      throw new TaskFailure({
-        failureClass: 'transport',
-        code: refusedHere ? 'IMAGE_REFUSED' : 'IMAGE_UNAVAILABLE',
-        message: `the image ${image.reference} ${why}`
-      })
+      throw new TaskFailure(
+        transportFailure(refusedHere ? 'IMAGE_REFUSED' : 'IMAGE_UNAVAILABLE', `the image ${image.reference} ${why}`)
+      )
     }
   }
 
   /** An allowlisted name is accepted only if its registry confirms that it refers to this image. */
   async #nameRefusal(image: Image, signal: AbortSignal): Promise<Failure | undefined> {
     const key = image.config.sha256
-    const { registries } = this.#rules
-    const names = this.#names?.()
+    const { registries } = this.#options.rules
+    const names = this.#options.names?.()
     if (names === undefined) return undefined
     const named = nameRefusal(image.reference, names, `sha256:${key}`)
     if (named !== undefined) return refused(named)
@@ -183,11 +174,8 @@ export class TaskImages {
         `this machine does not ask ${reference.registry} whether ${image.reference} is this image; ${remedy}`
       )
     try {
-      const { config } = await new RegistryClient(reference.registry).imageManifest(
-        reference,
-        image.architecture,
-        signal
-      )
+      const client = new RegistryClient(reference.registry)
+      const { config } = await client.imageManifest(reference, image.architecture, signal)
       if (config.digest !== `sha256:${key}`)
         return refused(`${reference.registry} has another image under the name ${image.reference}; ${remedy}`)
     } catch (error) {
@@ -256,7 +244,7 @@ export class TaskImages {
   ): Promise<ReadyImage> {
     await this.#rates.admit(from, Math.min(image.config.size, MAX_DOCUMENT_BYTES), signal)
     const started = Date.now()
-    this.#log(`Fetching the image ${image.reference} (${Math.ceil(imageBytes(image) / 1024 / 1024)} MiB)`)
+    this.#options.log(`Fetching the image ${image.reference} (${Math.ceil(imageBytes(image) / 1024 / 1024)} MiB)`)
     const fetch = this.#fetcher(image, source)
     const bytes = await readAll(await fetch(image.config, signal))
     keep(bytes.byteLength)
@@ -267,10 +255,10 @@ export class TaskImages {
         'NS_E_IMAGE',
         `the image has ${image.layers.length} layers, its config names ${diffIds.length}`
       )
-    const { maxBytes } = this.#rules
+    const { maxBytes } = this.#options.rules
     const allowance = { bytes: maxBytes, signal }
-    const progress = new Progress(imageBytes(image), percent =>
-      this.#log(`${percent} % of the image ${image.reference} fetched`)
+    const counted = progressCounter(imageBytes(image), percent =>
+      this.#options.log(`${percent} % of the image ${image.reference} fetched`)
     )
     const unpackedBytes = (): number => maxBytes - allowance.bytes
     const charge = (bytes: number): void => {
@@ -279,12 +267,12 @@ export class TaskImages {
     }
     const chargeInode = (): void => charge(INODE_BYTES)
     // an untrusted image becomes a single layer
-    const copiesLayers = isTrusted && this.#store.copiesLayers === true
+    const copiesLayers = isTrusted && this.#options.store.copiesLayers === true
     let copied = 0
     const locked = (data: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> =>
       this.#withSenderLock(from, data, signal)
     const layer: ImageContent['layer'] = async function* (part, index) {
-      const data = locked(progress.count(await fetch(part, signal)))
+      const data = locked(counted(await fetch(part, signal)))
       yield* verifiedLayer(part, diffIds[index] ?? '', data, allowance)
       if (!copiesLayers) return
       // the next layer, however small, starts as a copy of all previous ones
@@ -293,10 +281,10 @@ export class TaskImages {
       charge(copy)
     }
     const content = { from, sender, isTrusted, chargeInode, config: bytes, diffIds, layer, unpackedBytes, keep }
-    await this.#withDiskGuard(signal, async signal => await this.#store.load(image, content, signal))
-    const found = await this.#store.find(image.config.sha256)
+    await this.#withDiskGuard(signal, async signal => await this.#options.store.load(image, content, signal))
+    const found = await this.#options.store.find(image.config.sha256)
     if (found === undefined) throw new NightshiftError('NS_E_IMAGE', 'it is missing after loading')
-    this.#log(`Fetched the image ${image.reference} in ${((Date.now() - started) / 1000).toFixed(1)} s`)
+    this.#options.log(`Fetched the image ${image.reference} in ${((Date.now() - started) / 1000).toFixed(1)} s`)
     this.#lastUsed.set(image.config.sha256, Date.now())
     await this.#evict()
     return found
@@ -327,7 +315,7 @@ export class TaskImages {
   async #withDiskGuard(signal: AbortSignal, load: (signal: AbortSignal) => Promise<void>): Promise<void> {
     const full = new AbortController()
     const timer = setInterval(() => {
-      isDiskLow(this.#dir).then(
+      isDiskLow(this.#options.dir).then(
         isLow => {
           if (isLow) full.abort(new TaskFailure(diskFull(roundedMib(RESERVE_BYTES))))
         },
@@ -348,7 +336,7 @@ export class TaskImages {
   #fetcher(image: Image, source: PartSource | undefined): PartSource {
     const reference = parseReference(image.reference)
     const registry =
-      image.registry === true && this.#rules.registries.includes(reference.registry)
+      image.registry === true && this.#options.rules.registries.includes(reference.registry)
         ? new RegistryClient(reference.registry)
         : undefined
     let reachable = registry !== undefined
@@ -359,7 +347,7 @@ export class TaskImages {
         } catch (error) {
           signal.throwIfAborted()
           reachable = false
-          this.#log(`${errorMessage(error)}; asking the task's coordinator instead`)
+          this.#options.log(`${errorMessage(error)}; asking the task's coordinator instead`)
         }
       }
       if (source === undefined) throw new NightshiftError('NS_E_IMAGE', 'no source offers it')
@@ -369,29 +357,29 @@ export class TaskImages {
 
   /** Removes the least recently used images until the rest fits. The engine keeps an image that a container uses. */
   async #evict(usedBeforeMs = Infinity): Promise<void> {
-    const all = (await this.#store.list()).map(image => ({
+    const all = (await this.#options.store.list()).map(image => ({
       ...image,
       used: this.#lastUsed.get(image.key) ?? image.madeAtMs
     }))
     let total = all.reduce((sum, { bytes }) => sum + bytes, 0)
     let count = all.length
     for (const { key, bytes, used } of all.sort((a, b) => a.used - b.used)) {
-      if (total <= this.#rules.quotaBytes && count <= MAX_CACHED_IMAGES) break
+      if (total <= this.#options.rules.quotaBytes && count <= MAX_CACHED_IMAGES) break
       if (this.#refCounts.has(key) || used > usedBeforeMs) continue
       // a new task must not get an image that is being removed
       this.#ready.delete(key)
-      if (!(await this.#store.remove(key))) continue
-      this.#log(
+      if (!(await this.#options.store.remove(key))) continue
+      this.#options.log(
         `Removed the image ${key}: ` +
           `${count} images take ${roundedMib(total)} MiB, ` +
-          `${MAX_CACHED_IMAGES} and ${roundedMib(this.#rules.quotaBytes)} MiB are allowed`
+          `${MAX_CACHED_IMAGES} and ${roundedMib(this.#options.rules.quotaBytes)} MiB are allowed`
       )
       total -= bytes
       count--
       this.#lastUsed.delete(key)
     }
     this.#bytes = total
-    const { quotaBytes } = this.#rules
+    const { quotaBytes } = this.#options.rules
     const isOverQuota = total > quotaBytes || count > MAX_CACHED_IMAGES
     this.#lastEviction = { quotaBytes, retryAtMs: isOverQuota ? Date.now() + EVICTION_GRACE_MS : Infinity }
   }
@@ -417,23 +405,17 @@ function verifiedConfig(part: ImagePart, bytes: Uint8Array): Uint8Array {
   throw new NightshiftError('NS_E_IMAGE', "the image's config does not match its digest")
 }
 
-class Progress {
-  readonly #total: number
-  readonly #report: (percent: number) => void
-  #seen = 0
-  #reportedAt = Date.now()
+type Parts = AsyncIterable<Uint8Array>
 
-  constructor(total: number, report: (percent: number) => void) {
-    this.#total = total
-    this.#report = report
-  }
-
-  async *count(data: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+/** Counts the bytes of any number of streams, and reports their share of `total` every five seconds. */
+function progressCounter(total: number, report: (percent: number) => void): (data: Parts) => Parts {
+  let [seen, reportedAt] = [0, Date.now()]
+  return async function* (data) {
     for await (const bytes of data) {
-      this.#seen += bytes.byteLength
-      if (Date.now() - this.#reportedAt >= 5000) {
-        this.#reportedAt = Date.now()
-        this.#report(Math.min(99, Math.floor((100 * this.#seen) / this.#total)))
+      seen += bytes.byteLength
+      if (Date.now() - reportedAt >= 5000) {
+        reportedAt = Date.now()
+        report(Math.min(99, Math.floor((100 * seen) / total)))
       }
       yield bytes
     }
@@ -452,5 +434,5 @@ function sizeRefusal(image: Image, rules: ImageRules): Failure | undefined {
 }
 
 function refused(message: string): Failure {
-  return { failureClass: 'transport', code: 'IMAGE_REFUSED', message }
+  return transportFailure('IMAGE_REFUSED', message)
 }

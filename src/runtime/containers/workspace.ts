@@ -8,7 +8,7 @@ import { seccompProfile } from '../sandbox/seccomp-profile.ts'
 import { AppDirCache, makeTraversableDir } from '../task-dirs.ts'
 import { EngineImageStore } from './engine-image-store.ts'
 import { connectEngine, type ContainerEngine, guardContainers, removeLeftovers } from './engine.ts'
-import { type Egress, openEgress } from './egress/egress-network.ts'
+import { type Egress, type EgressOptions, openEgress } from './egress/egress-network.ts'
 import { UNPACKED_IMAGES_DIR, CONTAINER_RESULTS_DIR, USER_CACHES_SUBDIR } from './directories.ts'
 import { EngineAppDirs } from './image-app-dir.ts'
 import { NETWORK_FILES } from './image-setup.ts'
@@ -64,22 +64,14 @@ export interface Workspace {
   readonly stopWatchdog: () => void
 }
 
-interface WorkspaceOptions {
+interface WorkspaceOptions extends EgressOptions {
   readonly socket: string
   readonly node: string
   /** this process's mark; see `LABEL` */
   readonly mark: string
-  readonly scratchDir: string
   readonly rules: ImageRules
-  readonly imageNames: (() => OwnerRules['images'] | undefined) | undefined
-  readonly egress: boolean
-  /** OCI runtime for all containers, if configured */
-  readonly runtime: string | undefined
-  /** see `RouterAddresses` */
-  readonly seenAt: () => readonly string[]
-  /** reports internet traffic in both directions */
-  readonly onTraffic: (bytes: number) => void
-  readonly log: (message: string) => void
+  readonly imageNames?: () => OwnerRules['images'] | undefined
+  readonly egress?: boolean
 }
 
 /** Connects to an engine and cleans up after crashed nodes. Throws NS_E_PLATFORM. */
@@ -119,7 +111,7 @@ export async function openWorkspace(options: WorkspaceOptions, signal: AbortSign
     usage: new UsageReader(engine.info),
     sockets: new SocketLimits(engine.info),
     user,
-    egress: options.egress ? await openEgress(engine, options) : undefined,
+    egress: options.egress === true ? await openEgress(engine, options) : undefined,
     systemCalls: isInFile ? file : profile,
     hosts,
     stopWatchdog: guardContainers(options.socket, options.mark)

@@ -4,7 +4,7 @@ import type { Variables } from '../../model/task.ts'
 
 /** An image's root is read-only, so the driver is mounted here and found through search paths. */
 const DRIVER_DIR = '/extra/gpu-driver'
-const DEFAULT_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
+export const DEFAULT_IMAGE_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
 
 /** Drivers read their module's state, and the PCI and NUMA topology. */
 const SYSFS = ['module', 'devices', 'bus/pci', 'class/drm', 'class/kfd', 'class/pci_bus', 'dev/char']
@@ -32,7 +32,7 @@ export function gpuEnvironment(gpus: readonly GpuAccess[], env: Variables): Vari
     ...selection,
     // first, because an image may have stubs or another version of the driver
     LD_LIBRARY_PATH: [`${DRIVER_DIR}/lib`, env['LD_LIBRARY_PATH']].filter(Boolean).join(':'),
-    PATH: `${env['PATH'] ?? DEFAULT_PATH}:${DRIVER_DIR}/bin`
+    PATH: `${env['PATH'] ?? DEFAULT_IMAGE_PATH}:${DRIVER_DIR}/bin`
   }
 }
 

@@ -3,6 +3,7 @@ import { mkdirSync, readdirSync, unlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { HOST_TAG } from '../../fs/scratch-directory.ts'
 import { isAlive, processMark } from '../processes.ts'
+import { orUndefined } from '../../util/fallible.ts'
 
 /**
  * File-based GPU locks shared by one user's nodes on a machine. A claim becomes a lock if no other node holds it once
@@ -26,36 +27,28 @@ export class GpuLocks {
   }
 
   claim(name: string): void {
-    bestEffort(() => {
+    orUndefined(() => {
       mkdirSync(this.#directory, { recursive: true, mode: 0o700 })
       writeFileSync(this.#pathOf(name), '')
     })
   }
 
   release(name: string): void {
-    bestEffort(() => unlinkSync(this.#pathOf(name)))
+    orUndefined(() => unlinkSync(this.#pathOf(name)))
   }
 
   claimedByOthers(): ReadonlySet<string> {
     const names = new Set<string>()
-    for (const file of bestEffort(() => readdirSync(this.#directory)) ?? []) {
+    for (const file of orUndefined(() => readdirSync(this.#directory)) ?? []) {
       if (file.startsWith(this.#owner)) continue
       const [mark = '', , name = ''] = file.split('.')
       if (isAlive(mark)) names.add(name)
-      else bestEffort(() => unlinkSync(join(this.#directory, file)))
+      else orUndefined(() => unlinkSync(join(this.#directory, file)))
     }
     return names
   }
 
   #pathOf(name: string): string {
     return join(this.#directory, `${this.#owner}.${name}`)
-  }
-}
-
-function bestEffort<T>(step: () => T): T | undefined {
-  try {
-    return step()
-  } catch {
-    return undefined
   }
 }

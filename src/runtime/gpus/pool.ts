@@ -4,7 +4,7 @@ import { pickGpus, type SelectableGpu } from '../../model/gpu-selection.ts'
 import type { Gpu } from '../../model/machine.ts'
 import type { TaskOutcome, Variables } from '../../model/task.ts'
 import { cacheDirectory } from '../../util/paths.ts'
-import { cancelledFailure, TaskFailure, withoutRun } from '../failures.ts'
+import { cancelledFailure, TaskFailure, transportFailure, withoutRun } from '../failures.ts'
 import { GpuLocks } from './locks.ts'
 
 /** Maximum polling interval for other nodes' locks. */
@@ -146,5 +146,5 @@ function suits(device: GpuDevice, wanted: GpuRequest): boolean {
 
 function missingGpus(): TaskFailure {
   const message = 'the task asks for GPUs that this machine does not have; "nightshift doctor" lists its GPUs'
-  return new TaskFailure({ failureClass: 'transport', code: 'SANDBOX_UNAVAILABLE', message })
+  return new TaskFailure(transportFailure('SANDBOX_UNAVAILABLE', message))
 }

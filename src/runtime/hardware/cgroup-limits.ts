@@ -18,16 +18,13 @@ export interface CgroupLimits {
  */
 export async function cgroupLimits(root = '/'): Promise<CgroupLimits> {
   const mounts = await cgroupMounts(join(root, 'proc/self/mountinfo'))
-  const own = parseOwn((await textOf(join(root, 'proc/self/cgroup'))) ?? '')
+  const own = parseOwn(await textOf(join(root, 'proc/self/cgroup')))
   const lowestLimit = async (controller: string, v1: LimitReader, v2: LimitReader): Promise<number> => {
-    const found = mounts
-      .filter(mount => mount.v2 || mount.controllers.includes(controller))
-      .flatMap(mount => {
-        const path = own.get(mount.v2 ? '' : controller)
-        return path === undefined
-          ? []
-          : dirsOf(mount, path).map(async dir => await (mount.v2 ? v2 : v1)(join(root, dir)))
-      })
+    const found = mounts.flatMap(mount => {
+      const path = mount.v2 || mount.controllers.includes(controller) ? own.get(mount.v2 ? '' : controller) : undefined
+      const read = mount.v2 ? v2 : v1
+      return path === undefined ? [] : dirsOf(mount, path).map(async dir => await read(join(root, dir)))
+    })
     return Math.min(Infinity, ...(await Promise.all(found)))
   }
   const [quotaCores, cpus, memoryBytes] = await Promise.all([
@@ -56,7 +53,7 @@ export interface CgroupDirectory {
 /** This process's cgroups and their visible ancestors. */
 export async function ownCgroups(): Promise<readonly CgroupDirectory[]> {
   const mounts = await cgroupMounts()
-  const own = parseOwn((await textOf('/proc/self/cgroup')) ?? '')
+  const own = parseOwn(await textOf('/proc/self/cgroup'))
   const found = mounts.flatMap(mount => {
     const path = own.get(mount.v2 ? '' : (mount.controllers.find(name => own.has(name)) ?? '-'))
     const dirs = path === undefined ? [] : [...dirsOf(mount, path)].reverse()
@@ -64,7 +61,7 @@ export async function ownCgroups(): Promise<readonly CgroupDirectory[]> {
       dir,
       depth,
       isV2: mount.v2,
-      controllers: mount.v2 ? ((await textOf(join(dir, 'cgroup.subtree_control'))) ?? '').split(' ') : mount.controllers
+      controllers: mount.v2 ? (await textOf(join(dir, 'cgroup.subtree_control'))).split(' ') : mount.controllers
     }))
   })
   return await Promise.all(found)
@@ -82,7 +79,7 @@ interface CgroupMount {
 type LimitReader = (dir: string) => Promise<number>
 
 const quotaV2: LimitReader = async dir => {
-  const [quota, period] = ((await textOf(join(dir, 'cpu.max'))) ?? '').split(/\s+/).map(Number)
+  const [quota, period] = (await textOf(join(dir, 'cpu.max'))).split(/\s+/).map(Number)
   return share(quota, period)
 }
 
@@ -94,22 +91,17 @@ function share(quota: number | undefined, period: number | undefined): number {
 }
 
 function smallest(...names: readonly string[]): LimitReader {
-  return async dir =>
-    Math.min(
-      ...(await Promise.all(
-        names.map(async name => {
-          const bytes = Number((await textOf(join(dir, name))) ?? NaN)
-          return bytes > 0 ? bytes : Infinity
-        })
-      ))
-    )
+  return async dir => {
+    const limits = await Promise.all(names.map(async name => Number(await textOf(join(dir, name)))))
+    return Math.min(...limits.filter(bytes => bytes > 0))
+  }
 }
 
 /** The number of CPUs in the first of these files that has one. */
 function cpusIn(...names: readonly string[]): LimitReader {
   return async dir => {
     for (const name of names) {
-      const count = parseCpuList((await textOf(join(dir, name))) ?? '').length
+      const count = parseCpuList(await textOf(join(dir, name))).length
       if (count > 0) return count
     }
     return Infinity
@@ -136,15 +128,10 @@ async function cgroupMounts(file?: string): Promise<readonly CgroupMount[]> {
 
 /** Parses /proc/self/cgroup into paths by controller. The v2 entry has the empty key. */
 function parseOwn(text: string): ReadonlyMap<string, string> {
-  return new Map(
-    text
-      .split('\n')
-      .filter(line => line !== '')
-      .flatMap(line => {
-        const [, controllers = '', path = ''] = /^\d+:([^:]*):(.*)$/.exec(line) ?? []
-        return controllers.split(',').map(name => [name, path] as const)
-      })
-  )
+  const paths = new Map<string, string>()
+  for (const [, controllers = '', path = ''] of text.matchAll(/^\d+:([^:\n]*):(.*)$/gm))
+    for (const name of controllers.split(',')) paths.set(name, path)
+  return paths
 }
 
 /** Directories of the cgroup and its ancestors, or just the mount point if they are not visible. */
@@ -155,11 +142,7 @@ function dirsOf({ root, at }: CgroupMount, path: string): readonly string[] {
   return Array.from({ length: parts.length + 1 }, (_, i) => join(at, ...parts.slice(0, i)))
 }
 
-async function textOf(path: string): Promise<string | undefined> {
-  try {
-    return (await readFile(path, 'utf8')).trim()
-  } catch {
-    // No such cgroup or controller, hence no limit.
-    return undefined
-  }
+/** Empty if there is no such cgroup or controller, which means no limit. */
+async function textOf(path: string): Promise<string> {
+  return (await readFile(path, 'utf8').catch(() => '')).trim()
 }

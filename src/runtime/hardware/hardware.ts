@@ -6,6 +6,7 @@ import { MIB } from '../../model/units.ts'
 import { raceTimeout } from '../../util/deadline.ts'
 import { type CgroupLimits, cgroupLimits } from './cgroup-limits.ts'
 import { probeGpus } from './gpus/probe.ts'
+import { once } from '../../util/once.ts'
 
 /** Probe timeout, after which a fallback value is used. */
 const PROBE_TIMEOUT_MS = 5_000
@@ -48,10 +49,8 @@ export function coresWithin({ quotaCores, cpus }: CgroupLimits, schedulable: num
   return Math.max(0.01, Math.floor(Math.min(quotaCores, cpus, schedulable) * 100) / 100)
 }
 
-let described: ReturnType<typeof cpu> | undefined
-
 /** Cached, because it spawns several programs. */
-const describeCpu = (): ReturnType<typeof cpu> => (described ??= cpu())
+const describeCpu = once(cpu)
 
 async function probeCpu(): Promise<string> {
   const { manufacturer, brand } = await describeCpu()

@@ -1,10 +1,8 @@
-import { execFile } from 'node:child_process'
-import { type Stats, statSync } from 'node:fs'
+import { statSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { promisify } from 'node:util'
-
-const run = promisify(execFile)
+import { runFile } from '../../util/run-file.ts'
+import { orUndefined } from '../../util/fallible.ts'
 
 /** Milliseconds since the last user input. Undefined if nobody is logged in or it is unknown. */
 type InputIdle = (now: number) => Promise<number | undefined>
@@ -31,20 +29,11 @@ async function terminalIdle(now: number): Promise<number | undefined> {
 
 async function lastRead(dir: string, names: RegExp): Promise<number[]> {
   const entries = await readdir(dir).catch(() => [])
-  const stats = entries.filter(name => names.test(name)).map(name => tryStat(join(dir, name)))
-  return stats
-    .filter(found => found !== undefined && (dir === '/dev/pts' || found.uid !== 0))
-    .map(found => found?.atimeMs ?? 0)
-}
-
-/** Synchronous: there is no disk I/O, and the thread pool would be ten times slower. */
-function tryStat(path: string): Stats | undefined {
-  try {
-    return statSync(path)
-  } catch {
-    // It was closed.
-    return undefined
-  }
+  // Synchronous: there is no disk I/O, and the thread pool would be ten times slower. A terminal may close meanwhile.
+  const stats = entries
+    .filter(name => names.test(name))
+    .flatMap(name => orUndefined(() => statSync(join(dir, name))) ?? [])
+  return stats.filter(({ uid }) => dir === '/dev/pts' || uid !== 0).map(({ atimeMs }) => atimeMs)
 }
 
 /** logind keeps one file per session here. */
@@ -111,9 +100,8 @@ export class DesktopSessions {
 }
 
 async function hidIdle(): Promise<number | undefined> {
-  const nanoseconds = /"HIDIdleTime" = (\d+)/.exec(
-    (await commandOutput('ioreg', ['-c', 'IOHIDSystem', '-d', '4'])) ?? ''
-  )?.[1]
+  const listing = await commandOutput('ioreg', ['-c', 'IOHIDSystem', '-d', '4'])
+  const nanoseconds = listing?.match(/"HIDIdleTime" = (\d+)/)?.[1]
   return nanoseconds === undefined ? undefined : Number(nanoseconds) / 1e6
 }
 
@@ -122,7 +110,7 @@ const COMMAND_TIMEOUT_MS = 2000
 /** Undefined when the program is missing or fails. */
 export async function commandOutput(program: string, args: readonly string[]): Promise<string | undefined> {
   try {
-    return (await run(program, [...args], { timeout: COMMAND_TIMEOUT_MS, maxBuffer: 1024 * 1024 })).stdout
+    return (await runFile(program, [...args], { timeout: COMMAND_TIMEOUT_MS, maxBuffer: 1024 * 1024 })).stdout
   } catch {
     return undefined
   }

@@ -40,14 +40,6 @@ function best(once: () => unknown): number {
 }
 
 let last = 0.5
-process.stdout.write(
-  JSON.stringify({
-    hashMiBPerS: ((best(() => createHash('sha256').update(BLOCK).digest()) * BLOCK.length) / 1024 / 1024) * 1000,
-    floatStepsPerUs:
-      (best(() => {
-        last = floatChain(last % 1)
-      }) *
-        STEPS) /
-      1000
-  })
-)
+const hashMiBPerS = ((best(() => createHash('sha256').update(BLOCK).digest()) * BLOCK.length) / 1024 / 1024) * 1000
+const floatStepsPerUs = (best(() => (last = floatChain(last % 1))) * STEPS) / 1000
+process.stdout.write(JSON.stringify({ hashMiBPerS, floatStepsPerUs }))

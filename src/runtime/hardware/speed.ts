@@ -1,11 +1,9 @@
-import { execFile } from 'node:child_process'
-import { promisify } from 'node:util'
 import type { Hardware } from '../../model/machine.ts'
 import { builtProgram } from '../../util/program-files.ts'
+import { runFile } from '../../util/run-file.ts'
 
-const run = promisify(execFile)
 /** A machine with score 1000, about a server core of 2021. */
-const REFERENCE = { hashMiBPerS: 600, floatStepsPerUs: 200 } as const
+const REFERENCE = { hashMiBPerS: 600, floatStepsPerUs: 200 }
 /** Benchmark timeout. It takes a third of a second on an idle machine. */
 const TIMEOUT_MS = 20_000
 /** Serializes benchmarks, so that nodes in one process do not skew each other's scores. */
@@ -18,27 +16,16 @@ const BENCHMARK_VERSION = 1
  * only until they have measured chunk times. Rejects on failure or abort.
  */
 export async function measureSpeed(signal: AbortSignal): Promise<number> {
+  const options = { signal, timeout: TIMEOUT_MS, env: {}, killSignal: 'SIGKILL' } as const
   const response = previousRun.then(
-    async () =>
-      await run(process.execPath, [builtProgram('hardware/speed-process.js')], {
-        signal,
-        timeout: TIMEOUT_MS,
-        env: {},
-        killSignal: 'SIGKILL'
-      })
+    async () => await runFile(process.execPath, [builtProgram('hardware/speed-process.js')], options)
   )
   previousRun = response.catch(() => undefined)
   const { stdout } = await response
   return scoreOf(JSON.parse(stdout) as typeof REFERENCE)
 }
 
-export function scoreOf({
-  hashMiBPerS,
-  floatStepsPerUs
-}: {
-  readonly hashMiBPerS: number
-  readonly floatStepsPerUs: number
-}): number {
+export function scoreOf({ hashMiBPerS, floatStepsPerUs }: typeof REFERENCE): number {
   const score = Math.round(
     1000 * Math.sqrt(((hashMiBPerS / REFERENCE.hashMiBPerS) * floatStepsPerUs) / REFERENCE.floatStepsPerUs)
   )

@@ -1,11 +1,10 @@
-import { readFileSync } from 'node:fs'
 import { lstat, opendir } from 'node:fs/promises'
 import os from 'node:os'
 import { join } from 'node:path'
 import type { MachineLoad } from '../../model/machine-load.ts'
 import { MIB } from '../../model/units.ts'
 import { ignoreMissing } from '../../util/fallible.ts'
-import { childProcesses } from '../processes.ts'
+import { childProcesses, processFileSync } from '../processes.ts'
 
 const TICK_MS = 10
 
@@ -94,7 +93,7 @@ export function ownMs(): number {
   for (let seen = 0; seen < MAX_PROCESSES; seen++) {
     const pid = pending.pop()
     if (pid === undefined) break
-    const stat = cgroupAccounted.has(pid) ? undefined : text(`/proc/${pid}/stat`)
+    const stat = cgroupAccounted.has(pid) ? undefined : processFileSync(pid, 'stat')
     if (stat === undefined) continue
     sum += cpuMsOf(stat)
     pending.push(...childProcesses(pid))
@@ -112,16 +111,6 @@ export function cpuMsOf(stat: string): number {
     .split(' ', 15)
     .slice(11)
   return times.reduce((ticks, field) => ticks + Number(field), 0) * TICK_MS
-}
-
-/** Synchronous: procfs does no disk I/O, and the thread pool would be ten times slower. */
-function text(path: string): string | undefined {
-  try {
-    return readFileSync(path, 'utf8')
-  } catch {
-    // The process has ended.
-    return undefined
-  }
 }
 
 /**

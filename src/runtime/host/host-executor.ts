@@ -8,7 +8,7 @@ import type { Executor, HostTask, Task, TaskIo, TaskOutcome } from '../../model/
 import { cacheDirectory, directoryEnv } from '../../util/paths.ts'
 import { removeTree } from '../../fs/remove-tree.ts'
 import { HOST_TAG } from '../../fs/scratch-directory.ts'
-import { appFailure, cancelledFailure, type Failure, sandboxFailure, withoutRun } from '../failures.ts'
+import { appFailure, cancelledFailure, type Failure, nodeFailure, sandboxFailure, withoutRun } from '../failures.ts'
 import { LogCapture } from '../log-capture.ts'
 import { isAlive, processMark } from '../processes.ts'
 import { type ResultArea, ResultAreas } from '../result-area.ts'
@@ -19,11 +19,11 @@ import { AppDirCache, createTaskDirs, type TaskDirs } from '../task-dirs.ts'
 import { entryCommandsOf, noteFallback } from '../entry-commands.ts'
 import { APP_DIR } from '../task-layout.ts'
 import { ControlGroups } from '../programs/control-groups.ts'
-import { hostCommand, writeSyntheticEtc } from './host-sandbox.ts'
+import { hostCommand, type HostRun, writeSyntheticEtc } from './host-sandbox.ts'
 import { type FoundProgram, MachinePrograms } from './machine-programs.ts'
 import { type ProgramEnd, programOutcome } from '../programs/program-outcome.ts'
 import { missingProgram, type ProgramCommand, runProgram } from '../programs/program-run.ts'
-import { type GpuDevice, GpuPool } from '../gpus/pool.ts'
+import { GpuPool } from '../gpus/pool.ts'
 import { RootedDir } from '../../fs/rooted-dir.ts'
 
 /** Processes and threads of one task. */
@@ -134,16 +134,8 @@ class MachineExecutor implements Executor {
     if (missing !== undefined) return withoutRun(missing)
     const loss = this.#loss()
     if (loss !== undefined) return withoutRun(sandboxFailure(loss))
-    const dirs = await createTaskDirs(
-      task,
-      {
-        copies: this.isolation !== 'namespaces',
-        inputs: join(this.#dir, 'inputs'),
-        apps: this.#apps,
-        areas: this.#results
-      },
-      io.signal
-    )
+    const services = { inputs: join(this.#dir, 'inputs'), apps: this.#apps, areas: this.#results }
+    const dirs = await createTaskDirs(task, { ...services, copies: this.isolation !== 'namespaces' }, io.signal)
     try {
       const start = await this.#resolveEntrypoint(task.entrypoint, await entryCommandsOf(task, dirs), io)
       if ('failureClass' in start) return withoutRun(start)
@@ -168,7 +160,7 @@ class MachineExecutor implements Executor {
   async #missing(host: HostTask): Promise<Failure | undefined> {
     if (host.programs.length + host.pythonModules.length === 0) return undefined
     const why = missingTools(host, await this.#programs.tools(), hostname())
-    return why === undefined ? undefined : { failureClass: 'node', code: 'PROGRAM_MISSING', message: why.text }
+    return why === undefined ? undefined : nodeFailure('PROGRAM_MISSING', why.text)
   }
 
   async #resolveEntrypoint(
@@ -186,32 +178,21 @@ class MachineExecutor implements Executor {
     }
     const [name = ''] = commands.find(([first]) => first?.includes('/') === false) ?? []
     const why = missingTools({ programs: [name], pythonModules: [] }, await this.#programs.tools(), hostname())
-    return {
-      failureClass: 'node',
-      code: 'PROGRAM_MISSING',
-      message: why?.text ?? `this machine has no ${name} to run ${entrypoint}`
-    }
+    return nodeFailure('PROGRAM_MISSING', why?.text ?? `this machine has no ${name} to run ${entrypoint}`)
   }
 
-  async #runIn(
-    dirs: TaskDirs,
-    tmp: ResultArea,
-    { task, io, host, gpus, programs, args }: HostRunInput
-  ): Promise<TaskOutcome> {
+  async #runIn(dirs: TaskDirs, tmp: ResultArea, { task, io, ...run }: HostRunInput): Promise<TaskOutcome> {
     const { limits } = task
     const { isolation, slots, cores = availableParallelism(), niceness, dataDir } = this.#options
     const logs = new LogCapture(limits.logBytes, io.onLog)
     const command = async (): Promise<ProgramCommand> =>
       await hostCommand(
         {
-          host,
-          gpus,
+          ...run,
           dirs,
           tmp: tmp.path,
           settings: join(this.#dir, 'settings'),
           hidden: [...Object.values(directoryEnv()), ...(dataDir === undefined ? [] : [dataDir])],
-          programs,
-          args,
           memoryMiB: limits.memoryMiB,
           prefix: isolation === 'process' ? await diesWithParent() : []
         },
@@ -224,7 +205,7 @@ class MachineExecutor implements Executor {
       logs,
       signal: io.signal,
       groups: this.#groups,
-      cores: () => Math.min(Math.max(host.cores ?? 0, cores / slots), cores, io.cores?.() ?? cores),
+      cores: () => Math.min(Math.max(run.host.cores ?? 0, cores / slots), cores, io.cores?.() ?? cores),
       cpus: task.cpus,
       niceness: niceness?.() ?? 0,
       onStart: io.onStart,
@@ -238,14 +219,7 @@ class MachineExecutor implements Executor {
   }
 }
 
-interface HostRunInput {
-  readonly task: Task
-  readonly io: TaskIo
-  readonly host: HostTask
-  readonly gpus: readonly GpuDevice[]
-  readonly programs: readonly FoundProgram[]
-  readonly args: readonly string[]
-}
+type HostRunInput = Pick<HostRun, 'host' | 'gpus' | 'programs' | 'args'> & { readonly task: Task; readonly io: TaskIo }
 
 /** The outcome if the entry point is not executable or its interpreter is missing. */
 function notStarted(

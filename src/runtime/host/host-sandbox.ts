@@ -3,16 +3,7 @@ import { mkdir, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { isWithin } from '../../fs/entries.ts'
 import type { HostTask } from '../../model/task.ts'
-import {
-  bubblewrapArgs,
-  bubblewrapFeatures,
-  bubblewrapFor,
-  devArgs,
-  GPU_PROC_ARGS,
-  PROC_ARGS,
-  programFilter,
-  tmpfsArgs
-} from '../sandbox/bubblewrap.ts'
+import { bubblewrapFor, programSandbox } from '../sandbox/bubblewrap.ts'
 import type { RunnerIsolation } from '../sandbox/isolation.ts'
 import type { Mount, TaskDirs } from '../task-dirs.ts'
 import { APP_DIR, SHARED_CACHE_DIR, USER_CACHE_DIR } from '../task-layout.ts'
@@ -136,25 +127,22 @@ async function inNamespaces(run: HostRun): Promise<ProgramCommand> {
     .sort((a, b) => (a.at(-1) ?? '').length - (b.at(-1) ?? '').length)
     .flat()
   const shown = [...SYSTEM_SETTINGS, ...versionedSettings(), ...(host.network === 'none' ? [] : NETWORK_SETTINGS)]
-  const features = await bubblewrapFeatures()
-  const filter = await programFilter(host.network !== 'none')
+  const { filter, baseArgs, procAndDevArgs, tmpfs } = await programSandbox(host.network !== 'none', gpus.length > 0)
   const [file = '', ...first] = bubblewrapFor()
   return {
     file,
     args: [
       ...first,
-      ...(await bubblewrapArgs(filter)),
-      ...(host.network === 'none' ? [] : ['--share-net']),
+      ...baseArgs,
       ...SYSTEM_PROGRAM_DIRS.flatMap(systemDirArgs),
       ...shown.flatMap(path => ['--ro-bind-try', path, path]),
       ...Object.keys(SYNTHETIC_ETC).flatMap(name => ['--ro-bind', join(settings, name), `/etc/${name}`]),
-      ...(gpus.length > 0 ? GPU_PROC_ARGS : PROC_ARGS),
-      ...devArgs(features),
+      ...procAndDevArgs,
       ...gpuBindArgs(gpus),
       ...['--bind', tmp, '/tmp'],
       // a persistent cache is mounted over this one
       ...['--bind', tmp, USER_CACHE_DIR, '--dir', SHARED_CACHE_DIR],
-      ...tmpfsArgs(features, '/dev/shm', memoryMiB * 512 * 1024),
+      ...tmpfs('/dev/shm', memoryMiB * 512 * 1024),
       ...['--remount-ro', '/dev'],
       ...shownAndHidden,
       ...dirs.mounts.flatMap(({ host: from, target, writable }) => [writable ? '--bind' : '--ro-bind', from, target]),

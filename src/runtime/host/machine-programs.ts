@@ -1,13 +1,11 @@
-import { execFile } from 'node:child_process'
 import { constants, existsSync, realpathSync } from 'node:fs'
-import { access, open, readdir, realpath, stat } from 'node:fs/promises'
+import { access, readdir, realpath, stat } from 'node:fs/promises'
 import { homedir } from 'node:os'
 import { basename, delimiter, dirname, join } from 'node:path'
-import { promisify } from 'node:util'
 import { isWithin, outermost } from '../../fs/entries.ts'
 import type { MachineTools } from '../../model/machine-tools.ts'
-
-const run = promisify(execFile)
+import { runFile } from '../../util/run-file.ts'
+import { fileHead } from '../../fs/file-head.ts'
 
 /** System program directories. All are mounted in sandboxes; they contain no user files. */
 export const SYSTEM_PROGRAM_DIRS: readonly string[] = [
@@ -120,7 +118,7 @@ export class MachinePrograms {
         try {
           // Python would import modules from the current directory
           const options = { cwd: '/', timeout: PROBE_TIMEOUT_MS, maxBuffer: 16 * 1024 ** 2 }
-          const { stdout } = await run(path, ['-c', PYTHON_FACTS], options)
+          const { stdout } = await runFile(path, ['-c', PYTHON_FACTS], options)
           return JSON.parse(stdout) as PythonFacts
         } catch {
           // Python 2, or a shim with no version installed; try the next
@@ -164,7 +162,7 @@ export class MachinePrograms {
       const installation = dirname(dirname(file))
       const isWhole = basename(dirname(file)) === 'bin' && existsSync(join(installation, 'lib'))
       needs.push(isWhole && this.#mayMount(installation) ? installation : file)
-      const interpreter = await shebangInterpreter(file)
+      const interpreter = /^#!\s*(\/\S+)/.exec((await fileHead(file, 512)).toString('latin1'))?.[1]
       if (interpreter !== undefined && !isWithin(interpreter, SYSTEM_PROGRAM_DIRS))
         needs.push(...(await this.#needsOf(interpreter).catch(() => [])))
     }
@@ -178,17 +176,6 @@ export class MachinePrograms {
     const closed = [...named, ...named.filter(path => existsSync(path)).map(path => realpathSync(path))]
     const names = [dir, realpathSync(dir)]
     return !closed.some(path => isWithin(path, names))
-  }
-}
-
-/** Whether `path` equals or is inside one of the directories. */
-async function shebangInterpreter(file: string): Promise<string | undefined> {
-  const handle = await open(file, 'r')
-  try {
-    const { bytesRead, buffer } = await handle.read(Buffer.alloc(512), 0, 512, 0)
-    return /^#!\s*(\/\S+)/.exec(buffer.toString('latin1', 0, bytesRead))?.[1]
-  } finally {
-    await handle.close()
   }
 }
 

@@ -269,19 +269,16 @@ async function* filesOf(
     signal.throwIfAborted()
     yield { name: `${i}.tar`, size: part.size, data: await layer(part, i) }
   }
-  yield manifestFile(
-    name,
-    configName,
-    image.layers.map((_, i) => `${i}.tar`)
-  )
+  yield manifestFile(name, configName, image.layers.length)
 }
 
 export function wholeFile(name: string, bytes: Uint8Array): PackedFile {
   return { name, size: bytes.byteLength, data: [bytes] }
 }
 
-/** Builds the archive's manifest.json. */
-export function manifestFile(name: string, config: string, layers: readonly string[]): PackedFile {
+/** The manifest.json of an archive whose layers are named 0.tar, 1.tar and so on. */
+export function manifestFile(name: string, config: string, layerCount: number): PackedFile {
+  const layers = Array.from({ length: layerCount }, (_, i) => `${i}.tar`)
   return wholeFile('manifest.json', Buffer.from(JSON.stringify([{ Config: config, RepoTags: [name], Layers: layers }])))
 }
 

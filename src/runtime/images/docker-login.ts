@@ -1,13 +1,12 @@
-import { execFile } from 'node:child_process'
 import { homedir } from 'node:os'
 import { join } from 'node:path'
-import { promisify } from 'node:util'
 import { Type } from '@sinclair/typebox'
 import { Value } from '@sinclair/typebox/value'
 import { NightshiftError } from '../../model/errors.ts'
 import { tryParseJson } from '../../util/json.ts'
 import { tryReadText } from '../../util/try-read.ts'
 import type { Credentials } from './registry.ts'
+import { runFile } from '../../util/run-file.ts'
 
 const ConfigSchema = Type.Partial(
   Type.Object({
@@ -51,13 +50,10 @@ function registryOf(server: string): string {
 
 async function askHelper(name: string, server: string): Promise<Credentials> {
   const program = `docker-credential-${name}`
-  const running = promisify(execFile)(program, ['get'], { timeout: HELPER_TIMEOUT_MS })
+  const running = runFile(program, ['get'], { timeout: HELPER_TIMEOUT_MS })
   running.child.stdin?.on('error', () => undefined).end(server)
   // Its output stays out of the error, since it may hold the secret.
-  const answer = await running.then(
-    ({ stdout }) => tryParseJson(stdout),
-    () => undefined
-  )
+  const answer = await running.then(({ stdout }) => tryParseJson(stdout)).catch(() => undefined)
   if (Value.Check(HelperAnswer, answer)) return { username: answer.Username, token: answer.Secret }
   throw new NightshiftError('NS_E_IMAGE', `${program} gave no login for ${server}`, {
     remedy: `check that it is in the coordinator's PATH, and run "docker login ${registryOf(server)}" there`

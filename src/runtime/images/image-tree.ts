@@ -95,12 +95,9 @@ export class ImageTree {
     let at = this.#root
     for (const name of path.split('/').filter(Boolean)) {
       const next = at.children.get(name)
-      if (next?.kind === 'folder') at = next
-      else {
-        const made = this.#dir(0o755)
-        at.children.set(name, made)
-        at = made
-      }
+      const dir = next?.kind === 'folder' ? next : this.#dir(0o755)
+      at.children.set(name, dir)
+      at = dir
     }
   }
 

@@ -58,7 +58,7 @@ class DiffIdVerifier {
   readonly #allowance: Allowance
   readonly #hash = createHash('sha256')
   #input: Writable | undefined
-  #done: Promise<void> | undefined
+  #done: Promise<unknown> | undefined
   #error: Error | undefined
 
   constructor(diffId: string, allowance: Allowance) {
@@ -101,14 +101,13 @@ class DiffIdVerifier {
       }
     })
     const inflate = decompressor(head)
-    this.#done = (inflate === undefined ? once(count, 'close').then(() => undefined) : pipeline(inflate, count)).catch(
-      (error: unknown) => {
-        this.#error ??=
-          error instanceof NightshiftError
-            ? error
-            : new NightshiftError('NS_E_IMAGE', 'a layer of the image cannot be unpacked', { cause: error })
-      }
-    )
+    const done = inflate === undefined ? once(count, 'close') : pipeline(inflate, count)
+    this.#done = done.catch((error: unknown) => {
+      this.#error ??=
+        error instanceof NightshiftError
+          ? error
+          : new NightshiftError('NS_E_IMAGE', 'a layer of the image cannot be unpacked', { cause: error })
+    })
     count.on('error', error => {
       this.#error ??= error
     })

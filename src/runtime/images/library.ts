@@ -177,13 +177,7 @@ export class ImageLibrary {
   async import(tar: AsyncIterable<Uint8Array>, name: string, signal: AbortSignal): Promise<Image> {
     const { blobs, maxBytes, architecture } = this.#options
     const read = await readArchive(tar, blobs, { maxBytes, architecture, signal })
-    const image: Image = {
-      reference: formatReference(parseReference(name)),
-      config: read.config,
-      layers: [...read.layers],
-      architecture: read.architecture,
-      unpackedBytes: read.unpackedBytes
-    }
+    const image = imageOf(formatReference(parseReference(name)), read)
     await this.#storeAndEvict({ image, origin: 'import', usedAt: this.#options.now() })
     return image
   }
@@ -246,13 +240,8 @@ export class ImageLibrary {
     if (cached !== undefined && [cached.image.config.sha256, cached.engineId].includes(local.id))
       return await this.#touch(cached)
     const { blobs, maxBytes, architecture } = this.#options
-    const {
-      config,
-      layers,
-      architecture: made,
-      unpackedBytes
-    } = await readArchive(withProgress(await local.save(signal), onProgress), blobs, { maxBytes, architecture, signal })
-    const image: Image = { reference: full, config, layers: [...layers], architecture: made, unpackedBytes }
+    const tar = withProgress(await local.save(signal), onProgress)
+    const image = imageOf(full, await readArchive(tar, blobs, { maxBytes, architecture, signal }))
     await this.#storeAndEvict({ image, origin: 'engine', usedAt: this.#options.now(), engineId: local.id })
     return image
   }
@@ -359,19 +348,21 @@ export class ImageLibrary {
 
   async #delete(names: readonly string[]): Promise<void> {
     const records = await this.#all()
-    const all = [...records.values()]
     const gone = new Set(names)
-    const needed = new Set(
-      all
-        .filter(({ image }) => !gone.has(image.reference))
+    const hashesOf = (isGone: boolean): string[] =>
+      [...records.values()]
+        .filter(({ image }) => gone.has(image.reference) === isGone)
         .flatMap(({ image }) => imageParts(image).map(part => part.sha256))
-    )
+    const [dropped, needed] = [hashesOf(true), new Set(hashesOf(false))]
     await this.#options.store.batch(names.map(name => ({ key: PREFIX + name, value: undefined })))
     for (const name of names) records.delete(name)
-    for (const { image } of all.filter(({ image }) => gone.has(image.reference))) {
-      for (const { sha256 } of imageParts(image)) if (!needed.has(sha256)) await this.#options.blobs.delete(sha256)
-    }
+    for (const sha256 of dropped) if (!needed.has(sha256)) await this.#options.blobs.delete(sha256)
   }
+}
+
+function imageOf(reference: string, read: Awaited<ReturnType<typeof readArchive>>): Image {
+  const { config, layers, architecture, unpackedBytes } = read
+  return { reference, config, layers: [...layers], architecture, unpackedBytes }
 }
 
 async function recordsIn(store: Store): Promise<Map<string, StoredImage>> {

@@ -9,44 +9,29 @@ export const MAX_DOCUMENT_BYTES = LIMITS.imageDocumentBytes
 
 const Digest = Type.String({ pattern: '^sha256:[0-9a-f]{64}$' })
 
-const Descriptor = Type.Object(
-  {
-    mediaType: Type.Optional(Type.String({ maxLength: 256 })),
-    digest: Digest,
-    size: Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER }),
-    platform: Type.Optional(
-      Type.Object(
-        { architecture: Type.String(), os: Type.String(), variant: Type.Optional(Type.String()) },
-        { additionalProperties: true }
-      )
-    )
-  },
-  { additionalProperties: true }
-)
+const Descriptor = Type.Object({
+  mediaType: Type.Optional(Type.String({ maxLength: 256 })),
+  digest: Digest,
+  size: Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER }),
+  platform: Type.Optional(
+    Type.Object({ architecture: Type.String(), os: Type.String(), variant: Type.Optional(Type.String()) })
+  )
+})
 
-const ManifestSchema = Type.Object(
-  { config: Descriptor, layers: Type.Array(Descriptor, { minItems: 1, maxItems: 256 }) },
-  { additionalProperties: true }
-)
+const ManifestSchema = Type.Object({
+  config: Descriptor,
+  layers: Type.Array(Descriptor, { minItems: 1, maxItems: 256 })
+})
 
-const IndexSchema = Type.Object(
-  { manifests: Type.Array(Descriptor, { minItems: 1, maxItems: 1024 }) },
-  { additionalProperties: true }
-)
+const IndexSchema = Type.Object({ manifests: Type.Array(Descriptor, { minItems: 1, maxItems: 1024 }) })
 
-const ConfigSchema = Type.Object(
-  {
-    architecture: Type.String({ pattern: '^[a-z0-9]{1,32}$' }),
-    os: Type.String({ maxLength: 32 }),
-    rootfs: Type.Object(
-      { diff_ids: Type.Array(Digest, { minItems: 1, maxItems: 256 }) },
-      { additionalProperties: true }
-    ),
-    /** container runtime settings */
-    config: Type.Optional(Type.Unknown())
-  },
-  { additionalProperties: true }
-)
+const ConfigSchema = Type.Object({
+  architecture: Type.String({ pattern: '^[a-z0-9]{1,32}$' }),
+  os: Type.String({ maxLength: 32 }),
+  rootfs: Type.Object({ diff_ids: Type.Array(Digest, { minItems: 1, maxItems: 256 }) }),
+  /** container runtime settings */
+  config: Type.Optional(Type.Unknown())
+})
 
 export type ManifestDocument = Static<typeof ManifestSchema>
 
@@ -76,13 +61,9 @@ export function parseDocument(bytes: Uint8Array, what: string): Document {
 
 /** Keeps only the fields we use. Others could occupy 20 times the document size in memory during a pull. */
 function trimDescriptor({ digest, size, platform }: Static<typeof Descriptor>): Static<typeof Descriptor> {
-  return {
-    digest,
-    size,
-    ...(platform === undefined
-      ? {}
-      : { platform: { architecture: platform.architecture, os: platform.os, variant: platform.variant?.slice(0, 16) } })
-  }
+  if (platform === undefined) return { digest, size }
+  const { architecture, os, variant } = platform
+  return { digest, size, platform: { architecture, os, variant: variant?.slice(0, 16) } }
 }
 
 function settingsWithinLimits(config: unknown): boolean {
@@ -95,12 +76,10 @@ function settingsWithinLimits(config: unknown): boolean {
 /** Reads an image's config. Throws NS_E_IMAGE, also when the image is not for Linux. */
 export function parseConfig(bytes: Uint8Array, what: string): ConfigDocument {
   const value = parseJson(bytes, what)
-  if (!Value.Check(ConfigSchema, value))
-    throw new NightshiftError(
-      'NS_E_IMAGE',
-      `the config of ${what} is malformed: ${Value.Errors(ConfigSchema, value).First()?.path ?? ''} ` +
-        (Value.Errors(ConfigSchema, value).First()?.message ?? '')
-    )
+  if (!Value.Check(ConfigSchema, value)) {
+    const { path = '', message = '' } = Value.Errors(ConfigSchema, value).First() ?? {}
+    throw new NightshiftError('NS_E_IMAGE', `the config of ${what} is malformed: ${path} ${message}`)
+  }
   if (value.os !== 'linux')
     throw new NightshiftError('NS_E_IMAGE', `${what} is an image for ${value.os}; only Linux images can run`)
   if (!settingsWithinLimits(value.config))

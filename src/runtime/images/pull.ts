@@ -52,20 +52,14 @@ export async function pullVariant(
       requireSize(layer, await blobs.size(layer.sha256))
       continue
     }
-    const data = await client.blob(reference, `sha256:${layer.sha256}`, signal)
-    await blobs.put(
-      verifiedLayer(layer, parsed.rootfs.diff_ids[i] ?? '', withProgress(data, reportProgress), allowance),
-      { expect: layer.sha256, signal }
-    )
+    const data = withProgress(await client.blob(reference, `sha256:${layer.sha256}`, signal), reportProgress)
+    const verified = verifiedLayer(layer, parsed.rootfs.diff_ids[i] ?? '', data, allowance)
+    await blobs.put(verified, { expect: layer.sha256, signal })
     fetched.set(layer.sha256, true)
   }
   // layers that were here already are not counted
-  return {
-    config,
-    layers,
-    architecture: parsed.architecture,
-    unpackedBytes: Math.max(packed, maxBytes - allowance.bytes)
-  }
+  const unpackedBytes = Math.max(packed, maxBytes - allowance.bytes)
+  return { config, layers, architecture: parsed.architecture, unpackedBytes }
 }
 
 export async function* withProgress(

@@ -8,12 +8,13 @@ import { collectBytes } from '../../util/byte-queue.ts'
 import { boundedDispatcher } from '../../util/http/http-client.ts'
 import { requireSpareFiles } from '../../util/open-files.ts'
 import { resolveUntrustedName } from '../../util/http/name-lookup.ts'
-import { proxyFor, tunnelByEnvironment } from '../../util/http/proxy.ts'
+import { proxyFor, tunnelByEnvironment, withoutBrackets } from '../../util/http/proxy.ts'
 import { retryAfterMs } from '../../util/http/retry-after.ts'
 import { throttledConnector } from '../../util/http/tls-throttle.ts'
 import { type ManifestDocument, manifestFor, MAX_DOCUMENT_BYTES, parseDocument } from './manifests.ts'
 import { formatReference, type ImageReference } from './references.ts'
 import { DOWNLOAD_CAP } from '../../util/limits/bandwidth.ts'
+import { tryParseJson } from '../../util/json.ts'
 
 export class RateLimited extends NightshiftError {}
 
@@ -41,7 +42,6 @@ const ACCEPT = [
   'application/vnd.docker.distribution.manifest.v2+json'
 ].join(', ')
 
-/** Timeout for response headers. */
 const RESPONSE_TIMEOUT_MS = 20_000
 const MAX_REDIRECTS = 5
 /** A submission waits for its image, so a longer `Retry-After` fails at once. */
@@ -110,13 +110,9 @@ export class RegistryClient {
    * @returns `refused` if the registry wants a login, or another one; undefined if it does not say
    */
   async currentDigest({ repository, digest, tag }: ImageReference, signal: AbortSignal): Promise<string | undefined> {
+    const path = `${repository}/manifests/${digest ?? tag ?? 'latest'}`
     try {
-      const response = await this.#get(
-        repository,
-        `${repository}/manifests/${digest ?? tag ?? 'latest'}`,
-        signal,
-        'HEAD'
-      )
+      const response = await this.#get(repository, path, signal, 'HEAD')
       return response.headers.get('docker-content-digest') ?? undefined
     } catch (error) {
       if (!(error instanceof NightshiftError)) throw error
@@ -150,17 +146,14 @@ export class RegistryClient {
   }
 
   async #get(repository: string, path: string, signal: AbortSignal, method = 'GET'): Promise<Response> {
-    let response = await this.#fetch(
-      this.#base + path,
-      { method, authorization: this.#authorization.get(repository) },
-      signal
-    )
+    const url = this.#base + path
+    let response = await this.#fetch(url, { method, authorization: this.#authorization.get(repository) }, signal)
     if (response.status === 401) {
       const challenge = response.headers.get('www-authenticate') ?? ''
       await response.body?.cancel()
       const authorization = await this.#authorize(challenge, repository, signal)
       this.#authorization.set(repository, authorization)
-      response = await this.#fetch(this.#base + path, { method, authorization }, signal)
+      response = await this.#fetch(url, { method, authorization }, signal)
     }
     if (response.ok) return response
     await response.body?.cancel()
@@ -319,7 +312,7 @@ export class RegistryClient {
 
   /** Resolves each name once, to prevent DNS rebinding between the check and the connection. */
   async #addressesOf(host: string): Promise<LookupAddress[]> {
-    const found = this.#addresses.get(host) ?? resolveUntrustedName(host.replace(/^\[|\]$/g, ''))
+    const found = this.#addresses.get(host) ?? resolveUntrustedName(withoutBrackets(host))
     this.#addresses.set(host, found)
     return await found
   }
@@ -330,13 +323,9 @@ const isNeighbour = ({ address }: LookupAddress): boolean => isPublicNeighbour(a
 
 /** Extracts the bearer token. Undefined if it is not a valid header value. */
 function tokenOf(response: string): string | undefined {
-  try {
-    const { token, access_token: accessToken } = JSON.parse(response) as { token?: unknown; access_token?: unknown }
-    const bearer = token ?? accessToken
-    return typeof bearer === 'string' && /^[\x21-\x7e]{1,65536}$/.test(bearer) ? bearer : undefined
-  } catch {
-    return undefined
-  }
+  const { token, access_token: accessToken } = (tryParseJson(response) ?? {}) as Record<string, unknown>
+  const bearer = token ?? accessToken
+  return typeof bearer === 'string' && /^[\x21-\x7e]{1,65536}$/.test(bearer) ? bearer : undefined
 }
 
 export function isLoopback(host: string): boolean {

@@ -3,6 +3,7 @@ import { mkdir, open, rename, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
+import type { Header } from 'tar-stream'
 import { NightshiftError } from '../../model/errors.ts'
 import { removeDirectory } from '../../fs/remove-tree.ts'
 import { tarReader } from '../../fs/tar-reader.ts'
@@ -10,6 +11,7 @@ import { textLines } from '../../fs/text-lines.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { decompressor, requireAllRead } from './layers.ts'
 import { type ChargeImageEntry, withImageMemoryBudget } from './memory-budget.ts'
+import { fileHead } from '../../fs/file-head.ts'
 
 /** A layer entry. Contents are stored in numbered files, so untrusted names never become host paths. */
 export type LayerEntry =
@@ -120,7 +122,7 @@ async function unpack(
   await mkdir(join(building, 'files'), { recursive: true, mode: 0o711 })
   const reader = new LayerReader(building, keep, options)
   try {
-    const inflate = decompressor(await headOf(packed))
+    const inflate = decompressor(await fileHead(packed, 4))
     const tar = tarReader()
     const file = createReadStream(packed)
     const data = inflate === undefined ? file : file.pipe(inflate)
@@ -157,25 +159,8 @@ async function unpack(
   }
 }
 
-async function headOf(path: string): Promise<Uint8Array> {
-  const file = await open(path)
-  try {
-    return (await file.read(Buffer.alloc(4), 0, 4, 0)).buffer
-  } finally {
-    await file.close()
-  }
-}
-
 interface TarEntry extends AsyncIterable<Uint8Array> {
-  readonly header: {
-    readonly name: string
-    readonly type?: string | null
-    readonly mode?: number
-    readonly pax?: object | null
-    readonly mtime?: Date
-    readonly size?: number
-    readonly linkname?: string | null
-  }
+  readonly header: Header & { readonly pax?: object | null }
   readonly resume: () => void
 }
 

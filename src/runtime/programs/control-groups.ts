@@ -96,8 +96,9 @@ export class ControlGroups {
         // let the task read its limits
         await chmod(path, 0o755)
       }
-      const group = this.#bases[0]?.isV2 === true ? new GroupV2(all[0] ?? '', this.limitsCpu) : new GroupV1(dirs)
+      const group = this.#bases[0]?.isV2 === true ? groupV2(all[0] ?? '', this.limitsCpu) : groupV1(dirs)
       await group.limit(limits)
+      await group.setCores(limits.cores)
       return group
     } catch (error) {
       for (const path of all) await rmdir(path).catch(() => undefined)
@@ -129,12 +130,10 @@ function basesV2(found: readonly CgroupDirectory[]): readonly (readonly CgroupDi
 /** Kills the processes of crashed nodes and removes their cgroups. */
 async function removeStaleGroups(dir: string): Promise<void> {
   const names = await readdir(dir).catch(() => [] as string[])
-  const left = names.filter(name => {
-    const [, mark] = GROUP_NAME.exec(name) ?? []
-    return mark !== undefined && !isAlive(mark)
-  })
   await Promise.all(
-    left.map(async name => {
+    names.map(async name => {
+      const [, mark] = GROUP_NAME.exec(name) ?? []
+      if (mark === undefined || isAlive(mark)) return
       const path = join(dir, name)
       // a frozen process cannot exit
       await writeFile(join(path, 'freezer.state'), 'THAWED', { flag: 'r+' }).catch(() => undefined)
@@ -191,99 +190,57 @@ export async function hadOomKill(memory: string, isV2: boolean): Promise<boolean
   return /^oom_kill [1-9]/m.test(await readFile(join(memory, isV2 ? 'memory.events' : 'memory.oom_control'), 'utf8'))
 }
 
-class GroupV1 implements ControlGroup {
-  readonly joins: readonly string[]
-  readonly shown: ControlGroup['shown']
-  readonly #dirs: ReadonlyMap<string, string>
+const PERIOD_US = 100_000
 
-  constructor(dirs: ReadonlyMap<string, string>) {
-    this.#dirs = dirs
-    this.joins = [...new Set(dirs.values())].map(path => join(path, 'cgroup.procs'))
-    this.shown = [...dirs].map(([controller, path]) => [path, `/sys/fs/cgroup/${controller}`])
-  }
+/** `limit` sets all but the cores. */
+type NewGroup = ControlGroup & { readonly limit: (limits: GroupLimits) => Promise<void> }
 
-  async limit({ memoryBytes, cores, processes, niceness }: GroupLimits): Promise<void> {
-    await this.#write('cpu', 'cpu.shares', cpuWeight(niceness, 1024))
-    await this.#write('memory', 'memory.limit_in_bytes', memoryBytes)
-    // missing without swap accounting
-    await this.#write('memory', 'memory.memsw.limit_in_bytes', memoryBytes).catch(() => undefined)
-    // v1 accounts for socket buffers (including loopback) separately, and only if a limit is set
-    await this.#write('memory', 'memory.kmem.tcp.limit_in_bytes', memoryBytes).catch(() => undefined)
-    await this.#write('pids', 'pids.max', processes)
-    await this.setCores(cores)
-  }
-
-  async setCores(cores: number): Promise<void> {
-    await this.#write('cpu', 'cpu.cfs_quota_us', Math.round(cores * PERIOD_US))
-  }
-
-  async usage(): Promise<GroupUsage> {
-    return await usageV1(this.#dirs.get('cpuacct') ?? '', this.#dirs.get('memory') ?? '')
-  }
-
-  async ranOutOfMemory(): Promise<boolean> {
-    return await hadOomKill(this.#dirs.get('memory') ?? '', false)
-  }
-
-  async freeze(isFrozen: boolean): Promise<void> {
-    await this.#write('freezer', 'freezer.state', isFrozen ? 'FROZEN' : 'THAWED')
-  }
-
-  async remove(): Promise<void> {
-    await removeGroups([...new Set(this.#dirs.values())])
-  }
-
-  async #write(controller: string, file: string, value: number | string): Promise<void> {
-    await writeFile(join(this.#dirs.get(controller) ?? '', file), String(value))
+/** @param dirs by controller */
+function groupV1(dirs: ReadonlyMap<string, string>): NewGroup {
+  const all = [...new Set(dirs.values())]
+  const dirOf = (controller: string): string => dirs.get(controller) ?? ''
+  const write = async (controller: string, file: string, value: number | string): Promise<void> =>
+    await writeFile(join(dirOf(controller), file), String(value))
+  return {
+    joins: all.map(path => join(path, 'cgroup.procs')),
+    shown: [...dirs].map(([controller, path]) => [path, `/sys/fs/cgroup/${controller}`]),
+    async limit({ memoryBytes, processes, niceness }) {
+      await write('cpu', 'cpu.shares', cpuWeight(niceness, 1024))
+      await write('memory', 'memory.limit_in_bytes', memoryBytes)
+      // missing without swap accounting
+      await write('memory', 'memory.memsw.limit_in_bytes', memoryBytes).catch(() => undefined)
+      // v1 accounts for socket buffers (including loopback) separately, and only if a limit is set
+      await write('memory', 'memory.kmem.tcp.limit_in_bytes', memoryBytes).catch(() => undefined)
+      await write('pids', 'pids.max', processes)
+    },
+    setCores: async cores => await write('cpu', 'cpu.cfs_quota_us', Math.round(cores * PERIOD_US)),
+    usage: async () => await usageV1(dirOf('cpuacct'), dirOf('memory')),
+    ranOutOfMemory: async () => await hadOomKill(dirOf('memory'), false),
+    freeze: async isFrozen => await write('freezer', 'freezer.state', isFrozen ? 'FROZEN' : 'THAWED'),
+    remove: async () => await removeGroups(all)
   }
 }
 
-const PERIOD_US = 100_000
-
-class GroupV2 implements ControlGroup {
-  readonly joins: readonly string[]
-  readonly shown: ControlGroup['shown']
-  readonly #dir: string
-  readonly #limitsCpu: boolean
-
-  constructor(dir: string, limitsCpu: boolean) {
-    this.#limitsCpu = limitsCpu
-    this.#dir = dir
-    this.joins = [join(dir, 'cgroup.procs')]
-    this.shown = [[dir, '/sys/fs/cgroup']]
-  }
-
-  async limit({ memoryBytes, cores, processes, niceness }: GroupLimits): Promise<void> {
-    if (this.#limitsCpu) await this.#write('cpu.weight', cpuWeight(niceness, 100))
-    await this.#write('memory.max', memoryBytes)
-    // the file is missing on a kernel without swap
-    await this.#write('memory.swap.max', 0).catch(() => undefined)
-    await this.#write('memory.oom.group', 1)
-    await this.#write('pids.max', processes)
-    await this.setCores(cores)
-  }
-
-  async setCores(cores: number): Promise<void> {
-    if (this.#limitsCpu) await this.#write('cpu.max', `${Math.round(cores * PERIOD_US)} ${PERIOD_US}`)
-  }
-
-  async usage(): Promise<GroupUsage> {
-    return await usageV2(this.#dir)
-  }
-
-  async ranOutOfMemory(): Promise<boolean> {
-    return await hadOomKill(this.#dir, true)
-  }
-
-  async freeze(isFrozen: boolean): Promise<void> {
-    await this.#write('cgroup.freeze', isFrozen ? 1 : 0)
-  }
-
-  async remove(): Promise<void> {
-    await removeGroups([this.#dir])
-  }
-
-  async #write(file: string, value: number | string): Promise<void> {
-    await writeFile(join(this.#dir, file), String(value))
+function groupV2(dir: string, limitsCpu: boolean): NewGroup {
+  const write = async (file: string, value: number | string): Promise<void> =>
+    await writeFile(join(dir, file), String(value))
+  return {
+    joins: [join(dir, 'cgroup.procs')],
+    shown: [[dir, '/sys/fs/cgroup']],
+    async limit({ memoryBytes, processes, niceness }) {
+      if (limitsCpu) await write('cpu.weight', cpuWeight(niceness, 100))
+      await write('memory.max', memoryBytes)
+      // the file is missing on a kernel without swap
+      await write('memory.swap.max', 0).catch(() => undefined)
+      await write('memory.oom.group', 1)
+      await write('pids.max', processes)
+    },
+    async setCores(cores) {
+      if (limitsCpu) await write('cpu.max', `${Math.round(cores * PERIOD_US)} ${PERIOD_US}`)
+    },
+    usage: async () => await usageV2(dir),
+    ranOutOfMemory: async () => await hadOomKill(dir, true),
+    freeze: async isFrozen => await write('cgroup.freeze', isFrozen ? 1 : 0),
+    remove: async () => await removeGroups([dir])
   }
 }

@@ -1,10 +1,10 @@
-import { readdirSync, readFileSync } from 'node:fs'
+import { readdirSync } from 'node:fs'
 import { readdir, stat } from 'node:fs/promises'
 import { createSemaphore, mapLimited } from '../../util/limits/semaphore.ts'
 import { orUndefined } from '../../util/fallible.ts'
 import { cpuMsOf } from '../hardware/usage.ts'
 import { freeBytes } from '../../fs/disk-reserve.ts'
-import { hasProcfs, processFile, signalProcess } from '../processes.ts'
+import { hasProcfs, processFile, processFileSync, signalProcess } from '../processes.ts'
 import type { GroupUsage } from './control-groups.ts'
 import { treeFromPs } from './ps.ts'
 import { pageBytes } from '../hardware/page-size.ts'
@@ -30,7 +30,7 @@ const ASYNC_READER: ProcReader = {
 
 /** Much cheaper than the thread pool, but a hostile process could block the event loop. */
 const SYNC_READER: ProcReader = {
-  file: (pid, name) => Promise.resolve(orUndefined(() => readFileSync(`/proc/${pid}/${name}`, 'utf8'))),
+  file: (pid, name) => Promise.resolve(processFileSync(pid, name)),
   threads: pid => Promise.resolve(orUndefined(() => readdirSync(`/proc/${pid}/task`)))
 }
 

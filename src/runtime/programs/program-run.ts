@@ -4,13 +4,13 @@ import type { Readable } from 'node:stream'
 import { setTimeout as delay } from 'node:timers/promises'
 import { MIB } from '../../model/units.ts'
 import { addOrphanCpuTime, useCgroupCpuTime } from '../hardware/usage.ts'
-import type { Limits, LogStream, RunGate, TaskIo, Variables } from '../../model/task.ts'
+import type { LogStream, Variables } from '../../model/task.ts'
 import { resultQuotaFailure, cancelledFailure, type Failure, memoryFailure, sandboxFailure } from '../failures.ts'
 import { endAllProcesses } from '../first-process.ts'
 import type { LogCapture } from '../log-capture.ts'
 import { APP_SHELL_PRELUDE, MEMLOCK_KIB, markInGroup, reniceProcess } from '../processes.ts'
 import { fileSizeRlimit, type ResultArea } from '../result-area.ts'
-import { RunWatch, type Watched } from '../run-watch.ts'
+import { type RunBounds, RunWatch, type Watched } from '../run-watch.ts'
 import { killSandbox, withDescriptors } from '../sandbox/bubblewrap.ts'
 import { feed } from '../sandbox/isolation.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
@@ -29,30 +29,18 @@ export interface ProgramCommand {
   readonly inNamespaces: boolean
   /** environment inside the sandbox; not passed as arguments, which all local users can read */
   readonly inside?: Variables
-  /** seccomp filter */
   readonly filter?: Uint8Array | undefined
 }
 
-interface ProgramBounds {
-  readonly limits: Limits
+interface ProgramBounds extends RunBounds {
   /** processes and threads */
   readonly processes: number
   /** writable directories, all on one disk */
   readonly areas: readonly [ResultArea, ...ResultArea[]]
-  readonly logs: LogCapture
-  readonly signal: AbortSignal
-  readonly gate: RunGate | undefined
-  /** see `RunWatch` */
-  readonly spentMs?: number
   /** without cgroups, memory and process counts are polled */
   readonly groups: ControlGroups | undefined
-  /** current CPU limit */
-  readonly cores: () => number
   /** see `Task` */
   readonly cpus?: number | undefined
-  /** receives the CPU time used since its last call */
-  readonly onCpu?: TaskIo['onCpu']
-  readonly onStart?: TaskIo['onStart']
   readonly isWarm?: boolean
   /** scheduling priority, 0 to 19 */
   readonly niceness: number

@@ -1,5 +1,4 @@
-import { execFile } from 'node:child_process'
-import { promisify } from 'node:util'
+import { runFile } from '../../util/run-file.ts'
 
 export interface ListedProcess {
   readonly pid: number
@@ -13,7 +12,7 @@ export interface ListedProcess {
 export async function treeFromPs(root: number): Promise<readonly ListedProcess[]> {
   // BSD takes all that follows an "=" for the header, so each column needs its own option
   const args = ['-A', ...['pid', 'ppid', 'rss', 'time'].flatMap(column => ['-o', `${column}=`])]
-  const { stdout } = await promisify(execFile)('ps', args, { env: { PATH: '/bin:/usr/bin', LC_ALL: 'C' }, cwd: '/' })
+  const { stdout } = await runFile('ps', args, { env: { PATH: '/bin:/usr/bin', LC_ALL: 'C' }, cwd: '/' })
   const all = stdout
     .trim()
     .split('\n')

@@ -1,16 +1,15 @@
-import { type ChildProcess, execFile, spawn } from 'node:child_process'
+import { type ChildProcess, spawn } from 'node:child_process'
 import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import type { Socket } from 'node:net'
 import { basename, join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
-import { promisify } from 'node:util'
 import { ownCgroups } from '../hardware/cgroup-limits.ts'
 import { ControlGroups, REQUIRED_CONTROLLERS } from './control-groups.ts'
+import { runFile } from '../../util/run-file.ts'
 
 // On cgroup v2 a login session's cgroup belongs to root, so a process started over SSH can create no cgroups. The
 // user's systemd instance can move it into a scope whose subtree is the user's; see systemd.io/CGROUP_DELEGATION.
 
-const run = promisify(execFile)
 const SYSTEMD_TIMEOUT_MS = 10_000
 const POLL_MS = 10
 /** A cgroup with controllers for its children can hold no process, so the node itself lives in this child. */
@@ -76,7 +75,7 @@ async function createScope(pid: number): Promise<string> {
     ['CollectMode', 's', 'inactive-or-failed']
   ]
   const args = ['ssa(sv)a(sa(sv))', name, 'fail', String(properties.length), ...properties.flat(), '0']
-  await run('busctl', ['--user', 'call', ...manager, 'StartTransientUnit', ...args], {
+  await runFile('busctl', ['--user', 'call', ...manager, 'StartTransientUnit', ...args], {
     timeout: SYSTEMD_TIMEOUT_MS,
     env: { XDG_RUNTIME_DIR: `/run/user/${process.getuid?.()}`, ...process.env }
   })

@@ -39,7 +39,7 @@ export async function openInterpreterPool(
   })
   signal.throwIfAborted()
   const size = (): number => Math.min(ready, lentSlots())
-  return new InterpreterPool({ ...command, ...(niceness === undefined ? {} : { niceness }) }, size, log)
+  return new InterpreterPool({ ...command, niceness }, size, log)
 }
 
 /** After this many failed starts in a row, interpreters start only when a task needs one. */

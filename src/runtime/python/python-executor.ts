@@ -52,18 +52,14 @@ class PythonExecutor implements Executor {
   }
 
   async setSuspended(suspended: boolean): Promise<void> {
-    await this.#pool.then(
-      pool => pool.setSuspended(suspended),
-      () => undefined
-    )
+    const pool = await this.#pool.catch(() => undefined)
+    pool?.setSuspended(suspended)
   }
 
   async close(): Promise<void> {
     await this.#tasks.close()
-    await this.#pool.then(
-      pool => pool.close(),
-      () => undefined
-    )
+    const pool = await this.#pool.catch(() => undefined)
+    await pool?.close()
   }
 
   async #run(task: Task, io: TaskIo): Promise<TaskOutcome> {

@@ -3,7 +3,6 @@
  * responds with frames, which are untrusted.
  */
 
-/** Kinds of frames. */
 export const FRAME = {
   ready: 1,
   stdout: 2,
@@ -48,7 +47,6 @@ export interface TaskHeader {
   readonly checkpointSize?: number
 }
 
-/** A file's path in the sandbox, and its size. */
 export type PlacedFile = readonly [path: string, size: number]
 
 export interface RunnerLimits {
@@ -69,7 +67,8 @@ export interface DoneReport {
 }
 
 /** Why the runner ended a task early. */
-export type StopKind = 'memory' | 'output-bytes' | 'output-files' | 'output-invalid' | 'entrypoint' | 'trap'
+export const STOP_KINDS = ['memory', 'output-bytes', 'output-files', 'output-invalid', 'entrypoint', 'trap'] as const
+export type StopKind = (typeof STOP_KINDS)[number]
 
 /** In a browser, the one message that a runner receives. */
 export interface FrameStart {

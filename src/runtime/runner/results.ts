@@ -2,7 +2,6 @@ import { cpuMs, peakBytes } from '#runner-host'
 import { comparePaths, pathProblem } from '../../model/paths.ts'
 import type { DoneReport, RunnerLimits, StopKind } from './messages.ts'
 
-/** Files by path. */
 export type Files = ReadonlyArray<readonly [path: string, bytes: Uint8Array]>
 
 /** Result files in path order, or why they may not leave the sandbox. */

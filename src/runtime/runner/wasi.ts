@@ -111,16 +111,21 @@ function watchCheckpoints(
 }
 
 function writableTree(files: Files, quota: WasiQuota): WritableDirectory {
-  const top = new WritableDirectory(new Map(), quota)
+  for (const [, bytes] of files) quota.admit(bytes.byteLength)
+  return treeOf(files, () => new WritableDirectory(new Map(), quota), quota)
+}
+
+/** @param quota absent for read-only files */
+function treeOf<Dir extends Directory>(files: Files, newDirectory: () => Dir, quota?: WasiQuota): Dir {
+  const top = newDirectory()
   for (const [path, bytes] of files) {
     const parts = path.split('/')
     let dir: Directory = top
     for (const part of parts.slice(0, -1)) {
-      const next = dir.contents.get(part) ?? new WritableDirectory(new Map(), quota)
+      const next = dir.contents.get(part) ?? newDirectory()
       dir.contents.set(part, next)
       dir = next as Directory
     }
-    quota.admit(bytes.byteLength)
     dir.contents.set(parts.at(-1) ?? '', new TaskFile(bytes, quota))
   }
   return top
@@ -162,25 +167,13 @@ function readInode(inode: Inode): Directory['contents'] | Uint8Array {
 }
 
 function tree(files: Files, root: string): ReadonlyDirectory {
-  const top = new ReadonlyDirectory(new Map<string, Inode>())
-  for (const [path, bytes] of files) {
-    if (!path.startsWith(`${root}/`)) continue
-    const parts = path.slice(root.length + 1).split('/')
-    let dir: Directory = top
-    for (const part of parts.slice(0, -1)) {
-      const next = dir.contents.get(part) ?? new ReadonlyDirectory(new Map<string, Inode>())
-      dir.contents.set(part, next)
-      dir = next as Directory
-    }
-    dir.contents.set(parts.at(-1) ?? '', new TaskFile(bytes))
-  }
-  return top
+  const below = files.filter(([path]) => path.startsWith(`${root}/`))
+  const relative = below.map(([path, bytes]) => [path.slice(root.length + 1), bytes] as const)
+  return treeOf(relative, () => new ReadonlyDirectory(new Map<string, Inode>()))
 }
 
 function totalBytes(files: Files): number {
-  let bytes = 0
-  for (const [, content] of files) bytes += content.byteLength
-  return bytes
+  return files.reduce((sum, [, content]) => sum + content.byteLength, 0)
 }
 
 function describe(error: unknown): string {

@@ -58,7 +58,7 @@ function capTables(reader: Reader): number[] {
 const PAGE = 65536
 /** The 32-bit address space. V8 rejects a higher maximum. */
 const MAX_PAGES = 65536
-const SECTION = { import: 2, table: 4, memory: 5 } as const
+const SECTION = { table: 4, memory: 5 } as const
 const FLAG = { hasMaximum: 1, shared: 2, wide: 4 } as const
 
 /** V8 needs 16 bytes per entry. */
@@ -83,13 +83,7 @@ function section(id: number, body: number[]): Uint8Array {
 }
 
 function encode(value: number): number[] {
-  const out: number[] = []
-  for (let rest = value; ;) {
-    const low = rest % 128
-    rest = Math.floor(rest / 128)
-    if (rest === 0) return [...out, low]
-    out.push(low | 0x80)
-  }
+  return value < 128 ? [value] : [(value % 128) | 0x80, ...encode(Math.floor(value / 128))]
 }
 
 /** A module that cannot run here. The reason `memory` means that only its size is too large. */

@@ -1,12 +1,10 @@
-import { execFile } from 'node:child_process'
 import { existsSync, readFileSync, realpathSync, statSync } from 'node:fs'
 import { resolve } from 'node:path'
-import { promisify } from 'node:util'
 import { processesOf, processFile, processCmdline, signalProcess } from '../processes.ts'
 import { cachedProbe, PROBE_TIMEOUT_MS } from './probe-cache.ts'
 import { seccompFilter } from './seccomp.ts'
-
-const run = promisify(execFile)
+import { runFile } from '../../util/run-file.ts'
+import { succeeds } from '../../util/fallible.ts'
 
 const NOBODY = '65534'
 const HOSTNAME = 'nightshift'
@@ -40,6 +38,18 @@ const OFFLINE_PROGRAM_FILTER = seccompFilter('offline-program')
 /** The seccomp filter of a host or container app. It denies network sockets where no namespace can isolate them. */
 export async function programFilter(hasNetwork: boolean): Promise<Uint8Array | undefined> {
   return hasNetwork || (await bubblewrapFeatures()).unshareNet ? PROGRAM_FILTER : OFFLINE_PROGRAM_FILTER
+}
+
+/** What the sandboxes of host and container apps share. */
+export async function programSandbox(hasNetwork: boolean, hasGpus: boolean) {
+  const features = await bubblewrapFeatures()
+  const filter = await programFilter(hasNetwork)
+  return {
+    filter,
+    baseArgs: [...(await bubblewrapArgs(filter)), ...(hasNetwork ? ['--share-net'] : [])],
+    procAndDevArgs: [...(hasGpus ? GPU_PROC_ARGS : PROC_ARGS), ...devArgs(features)],
+    tmpfs: (path: string, bytes: number) => tmpfsArgs(features, path, bytes)
+  }
 }
 
 /** These leak the user's keyring and, before Linux 5.13, all processes. Engines mask them too. */
@@ -163,10 +173,7 @@ export const bubblewrapFeatures = cachedProbe<BubblewrapFeatures>(async () => {
 
 async function accepts(options: readonly string[]): Promise<boolean> {
   const args = ['--unshare-user', '--ro-bind', '/', '/', ...options, '--', '/bin/sh', '-c', ':']
-  return await run('bwrap', args, { cwd: '/', timeout: PROBE_TIMEOUT_MS }).then(
-    () => true,
-    () => false
-  )
+  return await succeeds(runFile('bwrap', args, { cwd: '/', timeout: PROBE_TIMEOUT_MS }))
 }
 
 /** Mounts a tmpfs that the app can write. Without `--size` only the task's cgroup, if any, bounds its content. */

@@ -1,6 +1,7 @@
-import { existsSync, readFileSync } from 'node:fs'
+import { existsSync } from 'node:fs'
 import { join, basename } from 'node:path'
 import { PACKAGE_ROOT } from '../../util/program-files.ts'
+import { tryReadText } from '../../util/try-read.ts'
 
 /** Why this machine has no sandbox, and how to get one. */
 export interface SandboxProblem {
@@ -85,9 +86,5 @@ export function appArmorRemedy(): string {
 }
 
 function sysctl(root: string, name: string): string | undefined {
-  try {
-    return readFileSync(join(root, 'proc/sys', ...name.split('.')), 'utf8').trim()
-  } catch {
-    return undefined
-  }
+  return tryReadText(join(root, 'proc/sys', ...name.split('.')))
 }

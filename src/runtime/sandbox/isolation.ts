@@ -1,9 +1,8 @@
-import { execFile, spawn } from 'node:child_process'
+import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { Writable } from 'node:stream'
-import { promisify } from 'node:util'
 import { errorMessage } from '../../model/errors.ts'
 import { deadline } from '../../util/deadline.ts'
 import { bubblewrapArgs } from './bubblewrap.ts'
@@ -13,8 +12,8 @@ import { type RunnerKind, type Runtime, runtimeOf } from './runtime.ts'
 import { seccompFilter } from './seccomp.ts'
 import { stackFlags } from './stack-size.ts'
 import { cachedProbe, PROBE_TIMEOUT_MS } from './probe-cache.ts'
-
-const run = promisify(execFile)
+import { runFile } from '../../util/run-file.ts'
+import { succeeds } from '../../util/fallible.ts'
 
 export type RunnerIsolation = 'namespaces' | 'process'
 
@@ -119,18 +118,14 @@ async function inNamespaces(
   runtime: Runtime,
   files: readonly string[]
 ): Promise<SandboxCommand> {
-  const binds = [...runtime.dirs, runtime.manifest].flatMap(path => [
-    '--ro-bind',
-    path,
-    ROOT + path.slice(runtime.base.length)
-  ])
+  const inside = (path: string): string => ROOT + path.slice(runtime.base.length)
   const mounted = files.map((path, index) => [path, `${ROOT}/file${index}`] as const)
-  binds.push(...mounted.flatMap(([path, inside]) => ['--ro-bind', path, inside]))
+  const own = [...runtime.dirs, runtime.manifest].map(path => [path, inside(path)] as const)
   return {
     file: 'bwrap',
     args: [
       ...(await namespaceArgs()),
-      ...binds,
+      ...[...own, ...mounted].flatMap(paths => ['--ro-bind', ...paths]),
       // the root is a tmpfs, whose files would count towards no memory limit
       ...['--remount-ro', '/'],
       '--info-fd',
@@ -139,9 +134,9 @@ async function inNamespaces(
       `${ROOT}/node`,
       ...(await nodeFlags([`${ROOT}/*`])),
       ...(options.nodeFlags ?? []),
-      ROOT + runtime.entry.slice(runtime.base.length),
+      inside(runtime.entry),
       ...(options.args ?? []),
-      ...mounted.map(([, inside]) => inside)
+      ...mounted.map(([, path]) => path)
     ],
     env: { PATH: process.env['PATH'] ?? '' },
     inNamespaces: true,
@@ -187,10 +182,7 @@ async function asProcess(options: SandboxOptions, runtime: Runtime, files: reado
 
 const PDEATHSIG = ['--pdeathsig', 'KILL', '--no-new-privs']
 const hasPdeathsig = cachedProbe(() =>
-  run('setpriv', [...PDEATHSIG, process.execPath, '--version'], { timeout: PROBE_TIMEOUT_MS }).then(
-    () => true,
-    () => false
-  )
+  succeeds(runFile('setpriv', [...PDEATHSIG, process.execPath, '--version'], { timeout: PROBE_TIMEOUT_MS }))
 )
 
 /** Command prefix that makes the kernel kill a runner, even a busy one, when its node dies. Linux only. */
@@ -215,7 +207,7 @@ async function nodeFlags(readable: readonly string[]): Promise<string[]> {
 
 /** Node's shared libraries. These and its scripts are the only system files visible to a runner. */
 const nodeLibraries = cachedProbe<readonly string[]>(() =>
-  run('ldd', [process.execPath]).then(
+  runFile('ldd', [process.execPath]).then(
     ({ stdout }) => [...stdout.matchAll(/(?:=> |^\s+)(\/\S+) \(0x/gm)].map(match => match[1] ?? ''),
     () => ['/lib', '/lib64', '/usr/lib'].filter(path => existsSync(path))
   )

@@ -1,8 +1,5 @@
-import { execFile } from 'node:child_process'
 import { homedir } from 'node:os'
-import { promisify } from 'node:util'
-
-const run = promisify(execFile)
+import { runFile } from '../../util/run-file.ts'
 
 /**
  * A sandbox-exec prefix that denies network access, exec, fork, signals, writes, and reads in the home directory
@@ -10,7 +7,7 @@ const run = promisify(execFile)
  */
 export async function macSandbox(readable: readonly string[]): Promise<readonly string[]> {
   const prefix = ['sandbox-exec', '-p', profileFor(readable)]
-  return await run('sandbox-exec', [...prefix.slice(1), process.execPath, '--version'], { timeout: 10_000 }).then(
+  return await runFile('sandbox-exec', [...prefix.slice(1), process.execPath, '--version'], { timeout: 10_000 }).then(
     () => prefix,
     () => []
   )

@@ -8,18 +8,16 @@ const FILE_OVERHEAD_BYTES = 1024
 /** Streams result files to the collector, with backpressure on the sender. */
 export class ResultStream {
   readonly #collect: TaskIo['collect']
-  readonly #pause: () => void
-  readonly #resume: () => void
+  readonly #setPaused: (isPaused: boolean) => void
   #chain: Promise<void> | undefined
   #current: Incoming | undefined
   #bufferedBytes = 0
   #isPaused = false
   #error: unknown
 
-  constructor(collect: TaskIo['collect'], pause: () => void, resume: () => void) {
+  constructor(collect: TaskIo['collect'], setPaused: (isPaused: boolean) => void) {
     this.#collect = collect
-    this.#pause = pause
-    this.#resume = resume
+    this.#setPaused = setPaused
   }
 
   get isPaused(): boolean {
@@ -73,14 +71,14 @@ export class ResultStream {
     this.#bufferedBytes += bytes
     if (this.#isPaused || this.#bufferedBytes <= PAUSE_BYTES) return
     this.#isPaused = true
-    this.#pause()
+    this.#setPaused(true)
   }
 
   #drained(bytes: number): void {
     this.#bufferedBytes -= bytes
     if (!this.#isPaused || this.#bufferedBytes > PAUSE_BYTES / 4) return
     this.#isPaused = false
-    this.#resume()
+    this.#setPaused(false)
   }
 }
 
@@ -122,10 +120,7 @@ class Incoming implements AsyncIterable<Uint8Array> {
         yield bytes
       } else if (this.#failure !== undefined) throw this.#failure
       else if (this.missing <= 0) return
-      else
-        await new Promise<void>(resolve => {
-          this.#wake = resolve
-        })
+      else await new Promise<void>(resolve => (this.#wake = resolve))
     }
   }
 }

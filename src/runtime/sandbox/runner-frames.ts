@@ -10,10 +10,13 @@ import {
   FRAME_HEADER,
   FRAME_MAX,
   type PlacedFile,
+  STOP_KINDS,
   type StopKind,
   type TaskHeader
 } from '../runner/messages.ts'
 import { APP_DIR, taskLayout } from '../task-layout.ts'
+import { tryParseJson } from '../../util/json.ts'
+import { MIB } from '../../model/units.ts'
 
 const KINDS: ReadonlySet<number> = new Set(Object.values(FRAME))
 
@@ -85,24 +88,13 @@ export function parseDone(payload: Buffer): DoneReport {
   }
 }
 
-const STOPS: ReadonlySet<string> = new Set<StopKind>([
-  'memory',
-  'output-bytes',
-  'output-files',
-  'output-invalid',
-  'entrypoint',
-  'trap'
-])
+const STOPS: ReadonlySet<string> = new Set(STOP_KINDS)
 
 const MAX_MESSAGE_CHARS = 2000
 
 function parseJson(payload: Buffer): Record<string, unknown> {
-  try {
-    const value: unknown = JSON.parse(payload.toString('utf8'))
-    if (typeof value === 'object' && value !== null) return value as Record<string, unknown>
-  } catch {
-    // the error below covers this, too
-  }
+  const value = tryParseJson(payload.toString('utf8'))
+  if (typeof value === 'object' && value !== null) return value as Record<string, unknown>
   throw new FrameError('a report that is not JSON')
 }
 
@@ -110,9 +102,6 @@ function isCount(value: unknown): value is number {
   return Number.isSafeInteger(value) && (value as number) >= 0
 }
 
-const MIB = 1024 * 1024
-
-/** A task as it is sent to a runner. */
 export interface TaskMessage {
   readonly header: TaskHeader
   /** files in the order in which the header lists them */

@@ -1,10 +1,9 @@
 import { type ChildProcess, spawn, type StdioOptions } from 'node:child_process'
-import { readFileSync } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { PassThrough, type Readable, type Writable } from 'node:stream'
 import { cpuMsOf } from '../hardware/usage.ts'
 import { readContent } from '../../model/task.ts'
-import { APP_SHELL_PRELUDE, signalProcess, reniceProcess } from '../processes.ts'
+import { APP_SHELL_PRELUDE, processFileSync, reniceProcess, signalProcess } from '../processes.ts'
 import { FRAME } from '../runner/messages.ts'
 import { killSandbox, withDescriptors } from './bubblewrap.ts'
 import { type SandboxCommand, sendFilter } from './isolation.ts'
@@ -43,8 +42,7 @@ export class RunnerProcess {
   readonly #child: ChildProcess
   readonly #stdin: Writable
   readonly #stdout: Readable
-  readonly #inNamespaces: boolean
-  readonly #diesWithParent: boolean
+  readonly #command: SandboxCommand
   readonly #niceness: number
   #pid: number | undefined
   #maxBytes: number | undefined
@@ -98,16 +96,14 @@ export class RunnerProcess {
     const [stdin, stdout, stderr, infoPipe, filterPipe] = pipes
     this.#stdin = (stdin as Writable | undefined) ?? new PassThrough()
     this.#stdout = (stdout as Readable | undefined) ?? new PassThrough()
-    this.#inNamespaces = command.inNamespaces
-    this.#diesWithParent = command.diesWithParent
+    this.#command = command
     this.#pid = command.inNamespaces ? undefined : this.#child.pid
     // early, because only threads started later inherit the priority
     reniceProcess(this.#child.pid, this.#niceness)
     if (infoPipe !== null && infoPipe !== undefined) this.#readPid(infoPipe as Readable)
     sendFilter(filterPipe)
-    this.#stdin.on('error', () => {
-      /** the exit status reports the cause */
-    })
+    // the exit status reports the cause
+    this.#stdin.on('error', () => undefined)
     ;(stderr as Readable | undefined)?.setEncoding('utf8').on('data', keep)
     this.#readFrames()
   }
@@ -160,7 +156,7 @@ export class RunnerProcess {
   kill(): void {
     if (this.#killed) return
     this.#killed = true
-    if (!this.#inNamespaces) this.#child.kill('SIGKILL')
+    if (!this.#command.inNamespaces) this.#child.kill('SIGKILL')
     // after it exits, its pids may be reused
     else if (this.#child.exitCode === null && this.#child.signalCode === null) this.#killSandbox()
     this.#stdin.destroy()
@@ -172,7 +168,7 @@ export class RunnerProcess {
    * behind if this process died.
    */
   freeze(): boolean {
-    if (!this.#diesWithParent || this.#killed) return false
+    if (!this.#command.diesWithParent || this.#killed) return false
     this.#frozen ||= this.#signal('SIGSTOP')
     return this.#frozen
   }
@@ -204,7 +200,7 @@ export class RunnerProcess {
   /** Stops the runner above this limit even while the event loop is blocked. Applies only if `freeze` is supported. */
   limitMemory(bytes: number): void {
     this.#maxBytes = bytes
-    if (this.#pid !== undefined && this.#diesWithParent && !this.#hasEnded) guardMemory(this.#pid, bytes)
+    if (this.#pid !== undefined && this.#command.diesWithParent && !this.#hasEnded) guardMemory(this.#pid, bytes)
   }
 
   /** Cumulative CPU time; undefined without /proc. */
@@ -234,13 +230,9 @@ export class RunnerProcess {
 
   #proc(file: string): string | undefined {
     if (process.platform !== 'linux' || this.#pid === undefined) return undefined
-    try {
-      const text = this.#procFiles?.get(file) ?? readFileSync(`/proc/${this.#pid}/${file}`, 'utf8')
-      this.#procFiles?.set(file, text)
-      return text
-    } catch {
-      return undefined
-    }
+    const text = this.#procFiles?.get(file) ?? processFileSync(this.#pid, file)
+    if (text !== undefined) this.#procFiles?.set(file, text)
+    return text
   }
 
   #readFrames(): void {

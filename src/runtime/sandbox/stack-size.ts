@@ -1,6 +1,5 @@
-import { execFile } from 'node:child_process'
-import { promisify } from 'node:util'
 import { PROBE_TIMEOUT_MS } from './probe-cache.ts'
+import { runFile } from '../../util/run-file.ts'
 
 /** The usual limit on Linux and macOS. Using no more makes an app fail alike on most machines. */
 const MAX_STACK_KIB = 8192
@@ -22,7 +21,7 @@ export async function stackFlags(): Promise<readonly string[]> {
 
 async function stackLimitKiB(): Promise<number | undefined> {
   try {
-    const { stdout } = await promisify(execFile)('/bin/sh', ['-c', 'ulimit -s'], { timeout: PROBE_TIMEOUT_MS })
+    const { stdout } = await runFile('/bin/sh', ['-c', 'ulimit -s'], { timeout: PROBE_TIMEOUT_MS })
     if (stdout === 'unlimited\n') return Infinity
     return /^\d+\n$/.test(stdout) ? Number(stdout) : undefined
   } catch {

@@ -9,6 +9,7 @@ import {
   inputFailure,
   lastLine,
   memoryFailure,
+  nodeFailure,
   outputBytesFailure,
   outputFilesFailure,
   outputInvalidFailure,
@@ -40,10 +41,10 @@ export class TaskSession {
   readonly #results: ResultStream
   /** the pieces of a checkpoint that is arriving */
   #checkpoint: ByteQueue | undefined
-  readonly #resolve: (outcome: TaskOutcome) => void
+  #resolve: (outcome: TaskOutcome) => void = () => undefined
   readonly #onAbort = (): void => this.fail(cancelledFailure())
   readonly #clock = new RunClock(() => this.fail(timeoutFailure(this.task.limits)))
-  readonly outcome: Promise<TaskOutcome>
+  readonly outcome = new Promise<TaskOutcome>(resolve => (this.#resolve = resolve))
   #isStarted = false
   readonly #printed = { stdout: 0, stderr: 0 }
   #killedCpuMs = 0
@@ -65,22 +66,11 @@ export class TaskSession {
     this.#runner = runner
     this.#maxBytes = task.limits.memoryMiB * 1024 * 1024 + overheadBytes
     this.#logs = new LogCapture(task.limits.logBytes, io.onLog)
-    this.#results = new ResultStream(
-      io.collect,
-      () => {
-        runner.pause()
-        this.#followPauses()
-      },
-      () => {
-        runner.resume()
-        this.#followPauses()
-      }
-    )
-    let settle: (outcome: TaskOutcome) => void = () => undefined
-    this.outcome = new Promise(resolve => {
-      settle = resolve
+    this.#results = new ResultStream(io.collect, isPaused => {
+      if (isPaused) runner.pause()
+      else runner.resume()
+      this.#followPauses()
     })
-    this.#resolve = settle
     io.signal.addEventListener('abort', this.#onAbort, { once: true })
   }
 
@@ -132,33 +122,17 @@ export class TaskSession {
   /** Returns true for the last frame of the task. */
   onFrame(kind: number, payload: Buffer): boolean {
     try {
-      switch (kind) {
-        case FRAME.stdout:
-          this.#addLog('stdout', payload)
-          return false
-        case FRAME.stderr:
-          this.#addLog('stderr', payload)
-          return false
-        case FRAME.file:
-          this.#openFile(payload)
-          return false
-        case FRAME.data:
-          this.#addData(payload)
-          return false
-        case FRAME.checkpoint:
-          this.#addCheckpoint(payload)
-          return false
-        case FRAME.checkpointRefused:
-          this.#checkpointMemory().onState(undefined)
-          return false
-        case FRAME.done:
-          this.#done(parseDone(payload))
-          return true
-        default:
-          throw new FrameError(`a frame of kind ${kind} in the middle of a task`)
-      }
+      if (kind === FRAME.stdout) this.#addLog('stdout', payload)
+      else if (kind === FRAME.stderr) this.#addLog('stderr', payload)
+      else if (kind === FRAME.file) this.#openFile(payload)
+      else if (kind === FRAME.data) this.#addData(payload)
+      else if (kind === FRAME.checkpoint) this.#addCheckpoint(payload)
+      else if (kind === FRAME.checkpointRefused) this.#checkpointMemory().onState(undefined)
+      else if (kind === FRAME.done) this.#done(parseDone(payload))
+      else throw new FrameError(`a frame of kind ${kind} in the middle of a task`)
+      return kind === FRAME.done
     } catch (error) {
-      this.fail({ failureClass: 'node', code: 'SANDBOX_CRASHED', message: `the sandbox sent ${errorMessage(error)}` })
+      this.fail(nodeFailure('SANDBOX_CRASHED', `the sandbox sent ${errorMessage(error)}`))
       return true
     }
   }
@@ -338,9 +312,8 @@ function crashFailure(exit: RunnerExit, limits: Limits): Failure {
   if (/out of memory|allocation failed/i.test(exit.stderr)) return memoryFailure(limits)
   const how = exit.signal !== null ? `by ${exit.signal}` : `with code ${exit.code}`
   const last = lastLine(exit.stderr)
-  return {
-    failureClass: 'node',
-    code: 'SANDBOX_CRASHED',
-    message: `the sandbox process ended ${how} before the app did${last === '' ? '' : `: ${last}`}`
-  }
+  return nodeFailure(
+    'SANDBOX_CRASHED',
+    `the sandbox process ended ${how} before the app did${last === '' ? '' : `: ${last}`}`
+  )
 }

@@ -1,4 +1,3 @@
-import { execFile } from 'node:child_process'
 import {
   chmodSync,
   closeSync,
@@ -13,7 +12,6 @@ import {
 import { lstat, mkdir, open, readdir, rename, unlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
-import { promisify } from 'node:util'
 import type { InputFile, Limits, SandboxDirs, TaskIo } from '../../model/task.ts'
 import { isDiskLow } from '../../fs/disk-reserve.ts'
 import { removeDirectory } from '../../fs/remove-tree.ts'
@@ -21,6 +19,7 @@ import { outputFilesFailure, outputInvalidFailure, resultQuotaFailure, TaskFailu
 import { collectResults, EXTRA_ENTRIES } from '../result-area.ts'
 import { REQUEST_FIFO, WARM_DIR_VARIABLE } from './protocol.ts'
 import { MAX_SYNC_BYTES, takeSmallResults } from './small-results.ts'
+import { runFile } from '../../util/run-file.ts'
 
 /**
  * Passes requests and input into a running sandbox, and takes results out of it. Small files use synchronous calls: a
@@ -42,7 +41,7 @@ export class ChunkExchange {
   static async open(dirs: SandboxDirs): Promise<ChunkExchange> {
     const path = join(dirs.extra(WARM_DIR_VARIABLE), REQUEST_FIFO)
     const env = { PATH: `/usr/bin:/bin:${process.env['PATH'] ?? ''}` }
-    await promisify(execFile)('mkfifo', ['-m', '644', path], { env })
+    await runFile('mkfifo', ['-m', '644', path], { env })
     // with O_RDWR neither side blocks on open, and the app reads EOF when this process dies
     return new ChunkExchange(dirs, openSync(path, constants.O_RDWR | constants.O_NONBLOCK))
   }

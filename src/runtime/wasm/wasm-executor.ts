@@ -35,12 +35,9 @@ export async function createWasmExecutor(options: SandboxedOptions): Promise<Exe
     kind: 'wasm-runner',
     isolation,
     nodeFlags: [`--max-old-space-size=${HEAP_MIB}`, LIMITED_INLINING],
-    ...(options.log === undefined ? {} : { log: options.log })
+    log: options.log
   })
-  return new WasmExecutor(options, isolation, {
-    ...command,
-    ...(options.niceness === undefined ? {} : { niceness: options.niceness })
-  })
+  return new WasmExecutor(options, isolation, { ...command, niceness: options.niceness })
 }
 
 class WasmExecutor implements Executor {
@@ -91,9 +88,8 @@ class WasmExecutor implements Executor {
   /** Stops idle runners. They restart on demand. */
   async setSuspended(suspended: boolean): Promise<void> {
     if (!suspended) return this.#trimIdle()
-    await Promise.all(
-      [...this.#processes].filter(process => process.load === 0).map(async process => await process.close())
-    )
+    const idle = [...this.#processes].filter(process => process.load === 0)
+    await Promise.all(idle.map(async process => await process.close()))
   }
 
   async close(): Promise<void> {

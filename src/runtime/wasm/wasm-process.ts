@@ -28,6 +28,8 @@ export interface QueuedTask {
   readonly isRepeated?: true
 }
 
+type OnGone = (unstarted: readonly QueuedTask[], error: Error | undefined) => void
+
 interface Active {
   readonly queued: QueuedTask
   readonly session: TaskSession
@@ -43,7 +45,7 @@ export class WasmProcess {
   app: string | undefined
   readonly #runner: RunnerProcess
   readonly #onFree: () => void
-  readonly #onGone: (unstarted: readonly QueuedTask[], error: Error | undefined) => void
+  readonly #onGone: OnGone
   readonly #active: Active[] = []
   /** held until the runner is ready, or it could start a task before being monitored */
   readonly #unsent: (() => void)[] = []
@@ -57,11 +59,7 @@ export class WasmProcess {
   #isRetired = false
   #idle: NodeJS.Timeout | undefined
 
-  constructor(
-    command: SandboxCommand,
-    onFree: () => void,
-    onGone: (unstarted: readonly QueuedTask[], error: Error | undefined) => void
-  ) {
+  constructor(command: SandboxCommand, onFree: () => void, onGone: OnGone) {
     this.#onFree = onFree
     this.#onGone = onGone
     this.#runner = new RunnerProcess(command, {

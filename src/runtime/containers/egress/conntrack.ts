@@ -1,8 +1,6 @@
-import { execFile } from 'node:child_process'
-import { promisify } from 'node:util'
 import { errorMessage } from '../../../model/errors.ts'
+import { runFile } from '../../../util/run-file.ts'
 
-const run = promisify(execFile)
 const OPTIONS = { timeout: 60_000, maxBuffer: 128 * 1024 * 1024 }
 const MAX_ATTEMPTS = 20
 
@@ -10,7 +8,7 @@ const MAX_ATTEMPTS = 20
 export async function flushConntrack(from: string): Promise<void> {
   for (let left = MAX_ATTEMPTS; ; left--) {
     try {
-      await run('conntrack', ['-D', '-s', from], OPTIONS)
+      await runFile('conntrack', ['-D', '-s', from], OPTIONS)
       return
     } catch (error) {
       // conntrack fails if nothing matches, and aborts if an entry expires concurrently

@@ -1,19 +1,17 @@
-import { execFile } from 'node:child_process'
 import { Resolver } from 'node:dns'
 import { existsSync, readFileSync } from 'node:fs'
 import { chmod, writeFile } from 'node:fs/promises'
 import { isIPv4 } from 'node:net'
 import { join } from 'node:path'
-import { promisify } from 'node:util'
 import { createSemaphore } from '../../../util/limits/semaphore.ts'
 import { errorMessage } from '../../../model/errors.ts'
 import { publicNetworks } from '../../../network/network-guard.ts'
 import { flushConntrack } from './conntrack.ts'
 import { EgressWatch } from './egress-watch.ts'
-import { type ContainerEngine, statusOf } from '../engine.ts'
+import { type ContainerEngine, ignoreStatus, statusOf } from '../engine.ts'
 import { RouterAddresses } from '../../../network/router-addresses.ts'
+import { runFile } from '../../../util/run-file.ts'
 
-const run = promisify(execFile)
 const NETWORK = 'nightshift-egress'
 const BRIDGE = 'nightshift0'
 const NO_IP6 = `/proc/sys/net/ipv6/conf/${BRIDGE}/disable_ipv6`
@@ -90,12 +88,13 @@ export interface Egress {
   readonly close: () => Promise<void>
 }
 
-interface EgressOptions {
+export interface EgressOptions {
   readonly scratchDir: string
   /** OCI runtime for all containers, if configured */
-  readonly runtime: string | undefined
-  /** see `RouterAddresses` */
-  readonly seenAt: () => readonly string[]
+  readonly runtime?: string
+  /** this machine's public addresses as observed by peers; default: none */
+  readonly seenAt?: () => readonly string[]
+  /** reports internet traffic in both directions */
   readonly onTraffic: (bytes: number) => void
   readonly log: (message: string) => void
 }
@@ -106,7 +105,7 @@ interface EgressOptions {
  */
 export async function openEgress(
   engine: ContainerEngine,
-  { scratchDir, runtime, seenAt, onTraffic, log }: EgressOptions
+  { scratchDir, runtime, seenAt = () => [], onTraffic, log }: EgressOptions
 ): Promise<Egress | undefined> {
   // with a user namespace there, an app could take an IPv6 address or spoof another task's
   if (engine.isOpenGvisor(runtime)) {
@@ -120,7 +119,7 @@ export async function openEgress(
   const routers = new RouterAddresses(seenAt)
   let hasBegun = false
   try {
-    for (const program of PROGRAMS) await run(program, ['--version'], { timeout: COMMAND_TIMEOUT_MS })
+    for (const program of PROGRAMS) await runFile(program, ['--version'], { timeout: COMMAND_TIMEOUT_MS })
     hasBegun = true
     // concurrent calls would create the network twice
     const serialized = createSemaphore(1)
@@ -156,7 +155,8 @@ export async function openEgress(
 }
 
 async function prepareEgress(engine: ContainerEngine, resolver: string): Promise<void> {
-  await makeNetwork(engine)
+  // 409: it exists already
+  await makeNetwork(engine).catch(ignoreStatus(409))
   // our rules do not apply to an engine in a VM or outside this node's container
   if (!hasBridge()) throw new Error('the engine is in a different network namespace')
   // the firewall has no IPv6 rules, and a task might still obtain an IPv6 address
@@ -199,15 +199,8 @@ async function applyTaskFirewall(pid: number, containerId: string, routers: Rout
     ...['-o lo -j RETURN', ...blockingRules(blockedRanges(routers))].map(rule => `-A OUTPUT ${rule}`),
     'COMMIT'
   ]
-  await restore(script, [
-    'nsenter',
-    `--net=/proc/${pid}/ns/net`,
-    'sh',
-    '-c',
-    EXEC_IF_IN_CONTAINER,
-    containerId,
-    `${pid}`
-  ])
+  const enter = ['nsenter', `--net=/proc/${pid}/ns/net`]
+  await restore(script, [...enter, 'sh', '-c', EXEC_IF_IN_CONTAINER, containerId, `${pid}`])
 }
 
 /**
@@ -220,10 +213,10 @@ async function closeEgress(
   log: EgressOptions['log']
 ): Promise<void> {
   try {
-    const subnet = await removeNetwork(engine)
+    const subnet = await removeNetwork(engine).catch(ignoreStatus(404))
     await removeHostFirewall().finally(async () => {
       // Another node may have recreated the network. Docker also keeps a bridge that it did not create.
-      if (hasBridge()) await applyHostFirewall(engine, routers).catch(ignoreMissingNetwork)
+      if (hasBridge()) await applyHostFirewall(engine, routers).catch(ignoreStatus(404))
     })
     // a new network may get another subnet and would not account for these entries
     if (subnet !== undefined) await flushConntrack(subnet)
@@ -234,20 +227,11 @@ async function closeEgress(
   }
 }
 
-/** Returns the subnet, or undefined if another node already removed the network. */
-async function removeNetwork(engine: ContainerEngine): Promise<string | undefined> {
-  try {
-    const subnet = await subnetOf(engine)
-    await engine.api.getNetwork(NETWORK).remove()
-    return subnet
-  } catch (error) {
-    return ignoreMissingNetwork(error)
-  }
-}
-
-function ignoreMissingNetwork(error: unknown): undefined {
-  if (statusOf(error) !== 404) throw error
-  return undefined
+/** Returns the subnet. Fails with 404 if another node already removed the network. */
+async function removeNetwork(engine: ContainerEngine): Promise<string> {
+  const subnet = await subnetOf(engine)
+  await engine.api.getNetwork(NETWORK).remove()
+  return subnet
 }
 
 function hasBridge(): boolean {
@@ -268,19 +252,14 @@ async function subnetOf(engine: ContainerEngine): Promise<string> {
 }
 
 async function makeNetwork(engine: ContainerEngine): Promise<void> {
-  try {
-    await engine.api.createNetwork({
-      Name: NETWORK,
-      CheckDuplicate: true,
-      Driver: 'bridge',
-      EnableIPv6: false,
-      Labels: { 'nightshift.network': 'egress' },
-      Options: { 'com.docker.network.bridge.name': BRIDGE, 'com.docker.network.bridge.enable_icc': 'false' }
-    })
-  } catch (error) {
-    // 409: it exists already
-    if (statusOf(error) !== 409) throw error
-  }
+  await engine.api.createNetwork({
+    Name: NETWORK,
+    CheckDuplicate: true,
+    Driver: 'bridge',
+    EnableIPv6: false,
+    Labels: { 'nightshift.network': 'egress' },
+    Options: { 'com.docker.network.bridge.name': BRIDGE, 'com.docker.network.bridge.enable_icc': 'false' }
+  })
 }
 
 /** The first matching rule wins. */
@@ -343,7 +322,7 @@ async function jumpIndex(hook: Hook): Promise<number> {
 
 async function iptables(hook: Hook, command: string): Promise<string> {
   const args = ['--wait', '5', '-t', TABLES[hook], ...command.split(' ')]
-  return (await run('iptables', args, { timeout: COMMAND_TIMEOUT_MS })).stdout
+  return (await runFile('iptables', args, { timeout: COMMAND_TIMEOUT_MS })).stdout
 }
 
 /** Atomically creates or flushes each of our chains and applies its lines. */
@@ -357,7 +336,7 @@ async function replaceChains(linesOf: (hook: Hook) => Promise<readonly string[]>
 /** @param prefix wrapper command that enters another network namespace */
 async function restore(script: readonly string[], prefix: readonly string[] = []): Promise<void> {
   const [file = '', ...args] = [...prefix, 'iptables-restore', '--wait', '5', '--noflush']
-  const running = run(file, args, { timeout: COMMAND_TIMEOUT_MS })
+  const running = runFile(file, args, { timeout: COMMAND_TIMEOUT_MS })
   // ignore EPIPE; the exit status reports the cause
   running.child.stdin?.on('error', () => undefined).end(`${script.join('\n')}\n`)
   await running

@@ -2,6 +2,7 @@ import { join } from 'node:path'
 import { type Static, Type } from '@sinclair/typebox'
 import { Value } from '@sinclair/typebox/value'
 import { entriesOrNone, inGpuRoot, textOrEmpty } from './host-files.ts'
+import { orUndefined } from '../../../util/fallible.ts'
 
 // The Container Device Interface (CDI): files in which a vendor lists what a container needs to use a device.
 
@@ -48,11 +49,8 @@ export async function readCdiDevices(kind: string): Promise<CdiDevice[]> {
 
 async function readSpec(path: string): Promise<Static<typeof Spec> | undefined> {
   const { default: yaml } = await import('yaml')
-  try {
-    // JSON is YAML, and this schema keeps a device name such as 0 a string
-    const spec: unknown = yaml.parse(await textOrEmpty(path), { schema: 'failsafe', logLevel: 'error' })
-    return Value.Check(Spec, spec) ? spec : undefined
-  } catch {
-    return undefined
-  }
+  const text = await textOrEmpty(path)
+  // JSON is YAML, and this schema keeps a device name such as 0 a string
+  const spec = orUndefined((): unknown => yaml.parse(text, { schema: 'failsafe', logLevel: 'error' }))
+  return Value.Check(Spec, spec) ? spec : undefined
 }

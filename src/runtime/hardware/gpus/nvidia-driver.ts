@@ -1,16 +1,14 @@
-import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { realpath } from 'node:fs/promises'
 import { basename, delimiter, dirname, isAbsolute, join } from 'node:path'
-import { promisify } from 'node:util'
 import type { GpuAccess } from '../../../model/gpu.ts'
 import { raceTimeout } from '../../../util/deadline.ts'
 import type { CdiDevice } from './cdi.ts'
 import { entriesOrNone, inGpuRoot } from './host-files.ts'
+import { runFile } from '../../../util/run-file.ts'
 
 type DriverFiles = GpuAccess['driverFiles']
 
-const run = promisify(execFile)
 /** Without persistence mode, each call of nvidia-smi initializes every GPU, which takes seconds each. */
 export const TOOL_TIMEOUT_MS = 45_000
 
@@ -21,11 +19,8 @@ const WSL_DRIVER_STORE = '/usr/lib/wsl/drivers'
 
 /** Empty if the tool is missing or fails; undefined if it hangs, which says nothing about the machine's GPUs. */
 export async function driverToolOutput(program: string, args: readonly string[]): Promise<string | undefined> {
-  const running = run(program, args, { maxBuffer: 16 * 1024 * 1024 })
-  const output = running.then(
-    ({ stdout }) => stdout,
-    () => ''
-  )
+  const running = runFile(program, args, { maxBuffer: 16 * 1024 * 1024 })
+  const output = running.then(({ stdout }) => stdout).catch(() => '')
   // not execFile's timeout, which waits for an exit that a process stuck in the driver never makes
   const answer = await raceTimeout<string | undefined>(output, TOOL_TIMEOUT_MS, undefined)
   if (answer === undefined) running.child.kill('SIGKILL')

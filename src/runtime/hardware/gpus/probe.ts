@@ -41,14 +41,9 @@ async function otherGpus(): Promise<Gpu[]> {
           ? driverVersion
           : [...drivers].find(([address]) => busAddress !== '' && address.endsWith(busAddress.toLowerCase()))?.[1]
       if (driver === undefined && drivers !== undefined) return []
-      return [
-        {
-          model: model.slice(0, 128),
-          vramMiB: vram ?? 0,
-          unusable: 'only CUDA and ROCm devices on Linux are supported',
-          ...(driver === undefined ? {} : { driver: driver.slice(0, 64) })
-        }
-      ]
+      const unusable = 'only CUDA and ROCm devices on Linux are supported'
+      const gpu = { model: model.slice(0, 128), vramMiB: vram ?? 0, unusable }
+      return driver === undefined ? gpu : { ...gpu, driver: driver.slice(0, 64) }
     })
 }
 

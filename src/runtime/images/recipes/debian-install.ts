@@ -3,8 +3,9 @@ import { cp, mkdir, readdir, readFile, writeFile } from 'node:fs/promises'
 import { userInfo } from 'node:os'
 import { delimiter, dirname, join } from 'node:path'
 import { NightshiftError } from '../../../model/errors.ts'
-import type { Apt, BuildProgressReporter } from './debian.ts'
+import type { Apt, BuildControl } from './debian.ts'
 import { runOrThrow } from './programs.ts'
+import { ignoreCodes } from '../../../util/fallible.ts'
 
 // Installs packages as `apt-get install` does in a Dockerfile, through Debian's mmdebstrap.
 
@@ -24,10 +25,8 @@ const DPKG_OPTIONS = [
   'force-unsafe-io'
 ]
 
-interface InstallOptions {
+interface InstallOptions extends BuildControl {
   readonly apt: Apt
-  readonly signal: AbortSignal
-  readonly report: BuildProgressReporter
 }
 
 /**
@@ -94,11 +93,6 @@ async function requireTools(): Promise<void> {
   }
 }
 
-/** Most of apt's settings are absent, and only root can read its credentials. */
-function ignoreUnreadable(error: NodeJS.ErrnoException): void {
-  if (error.code !== 'ENOENT' && error.code !== 'EACCES') throw error
-}
-
 /** Copies the sources and their verified indexes. mmdebstrap's own update would fail on any unreachable source. */
 async function stageAptState(stage: string, lists: string, signal: AbortSignal): Promise<void> {
   const stagedLists = join(stage, 'var/lib/apt/lists')
@@ -106,8 +100,9 @@ async function stageAptState(stage: string, lists: string, signal: AbortSignal):
   for (const name of await readdir(lists))
     if (/Release(\.gpg)?$|_Packages(\.\w+)?$/.test(name))
       await cp(join(lists, name), join(stagedLists, name), { dereference: true })
+  // Most of these are absent, and only root can read apt's credentials.
   for (const path of APT_SETTINGS)
-    await cp(path, join(stage, path), { recursive: true, dereference: true }).catch(ignoreUnreadable)
+    await cp(path, join(stage, path), { recursive: true, dereference: true }).catch(ignoreCodes('ENOENT', 'EACCES'))
   const settings = await runOrThrow('apt-config', ['dump', 'Acquire::http', 'Acquire::https'], {
     signal,
     what: "reading apt's settings"

@@ -15,11 +15,14 @@ interface DebianPackage {
 /** Reports the progress of a build step. */
 export type BuildProgressReporter = (text: string, progress?: { readonly done: number; readonly total: number }) => void
 
-interface AptOptions {
-  /** holds private package indexes; the system's are never modified */
-  readonly cacheDir: string
+export interface BuildControl {
   readonly signal: AbortSignal
   readonly report: BuildProgressReporter
+}
+
+interface AptOptions extends BuildControl {
+  /** holds private package indexes; the system's are never modified */
+  readonly cacheDir: string
 }
 
 /** Packages that only matter when maintainer scripts run. */
@@ -85,15 +88,12 @@ export class Apt {
     // With a permissive umask, the group could replace the file with a symlink.
     await mkdir(join(cacheDir, 'apt'), { recursive: true, mode: 0o700 })
     await writeFile(status, '')
-    const { code, stdout, tail } = await runTool(
-      'apt-get',
-      [
-        ...this.#lists,
-        ...['-o', `Dir::State::status=${status}`, '-o', 'APT::Install-Recommends=false', '-o', 'Debug::NoLocking=1'],
-        ...['-o', 'Dir::Cache::archives=/nonexistent', '--print-uris', '-qq', 'install', ...names]
-      ],
-      { signal }
-    )
+    const args = [
+      ...this.#lists,
+      ...['-o', `Dir::State::status=${status}`, '-o', 'APT::Install-Recommends=false', '-o', 'Debug::NoLocking=1'],
+      ...['-o', 'Dir::Cache::archives=/nonexistent', '--print-uris', '-qq', 'install', ...names]
+    ]
+    const { code, stdout, tail } = await runTool('apt-get', args, { signal })
     if (code !== 0)
       throw new NightshiftError('NS_E_IMAGE', `apt cannot get ${names.join(', ')}:\n${tail}`, {
         remedy: 'correct the names; "apt-cache search WORD" finds packages'
@@ -113,15 +113,9 @@ export class Apt {
       void dirBytes(dir).then(done => report(text, { done, total }))
     }, 1000)
     try {
-      await runOrThrow(
-        'apt-get',
-        [
-          ...this.#lists,
-          ...['-o', 'APT::Sandbox::User=', '-qq', 'download'],
-          ...packages.map(({ name, version }) => `${name}=${version}`)
-        ],
-        { signal, cwd: dir, what: 'getting Debian packages' }
-      )
+      const versions = packages.map(({ name, version }) => `${name}=${version}`)
+      const args = [...this.#lists, '-o', 'APT::Sandbox::User=', '-qq', 'download', ...versions]
+      await runOrThrow('apt-get', args, { signal, cwd: dir, what: 'getting Debian packages' })
     } finally {
       clearInterval(timer)
     }

@@ -1,5 +1,5 @@
 import { spawn } from 'node:child_process'
-import { createHash } from 'node:crypto'
+import { createHash, type Hash } from 'node:crypto'
 import { once } from 'node:events'
 import { createReadStream, createWriteStream } from 'node:fs'
 import { mkdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
@@ -12,7 +12,7 @@ import { type Image, imageArchitecture, imageBytes, type ImagePart } from '../..
 import { createScratchDirectory } from '../../../fs/scratch-directory.ts'
 import { packArchive } from '../archive.ts'
 import { formatReference, parseReference } from '../references.ts'
-import { Apt, type BuildProgressReporter } from './debian.ts'
+import { Apt, type BuildControl } from './debian.ts'
 import { INSTALL_VERSION, installDebian } from './debian-install.ts'
 import { dirState, MODEL_VARIABLES, placeModel } from './models.ts'
 import { installNpm } from './npm.ts'
@@ -21,12 +21,11 @@ import { runOrThrow } from './programs.ts'
 import { RootPython } from './python.ts'
 import { keyOf, type PackageFile, type Recipe } from './recipe.ts'
 import { finishRoot, ROOT_LAYOUT_VERSION } from './root-filesystem.ts'
+import { ignoreCodes } from '../../../util/fallible.ts'
 
-interface BuilderOptions {
+interface BuilderOptions extends BuildControl {
   /** disposable cache, shared by all of a user's commands */
   readonly cacheDir: string
-  readonly signal: AbortSignal
-  readonly report: BuildProgressReporter
 }
 
 export interface BuiltImage {
@@ -87,25 +86,17 @@ export class ImageBuilder {
     if (!(await this.#areCached(steps))) await beforeMaking?.()
     const layers: (Layer & { readonly key: string })[] = []
     for (const step of steps) layers.push({ key: step.key, ...(await this.#layer(step)) })
-    const config = Buffer.from(
-      JSON.stringify({
-        architecture: imageArchitecture(),
-        os: 'linux',
-        config: {
-          Env: [
-            'PATH=/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin',
-            ...(recipe.models.length === 0 ? [] : MODEL_VARIABLES)
-          ]
-        },
-        rootfs: { type: 'layers', diff_ids: layers.map(layer => `sha256:${layer.diffId}`) }
-      })
-    )
+    const path = 'PATH=/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin'
+    const settings = { Env: recipe.models.length === 0 ? [path] : [path, ...MODEL_VARIABLES] }
+    const rootfs = { type: 'layers', diff_ids: layers.map(layer => `sha256:${layer.diffId}`) }
+    const architecture = imageArchitecture()
+    const config = Buffer.from(JSON.stringify({ architecture, os: 'linux', config: settings, rootfs }))
     const id = createHash('sha256').update(config).digest('hex')
     const image: Image = {
       reference: '',
       config: { sha256: id, size: config.length },
       layers: layers.map(({ sha256, size }) => ({ sha256, size })),
-      architecture: imageArchitecture()
+      architecture
     }
     return {
       id,
@@ -154,14 +145,10 @@ export class ImageBuilder {
     )
     // A script may replace a model, so the original must not remain in a separate layer.
     if (script === undefined) steps.push(...placed)
+    const scriptInputs = script === undefined ? [] : [script, texts, placed.map(({ key }) => key)]
     if (files.length > 0 || script !== undefined)
       steps.push({
-        key: keyOf(
-          'files',
-          system,
-          files,
-          ...(script === undefined ? [] : [script, texts, placed.map(({ key }) => key)])
-        ),
+        key: keyOf('files', system, files, ...scriptInputs),
         make: async root => {
           await this.placeFiles(files, root)
           if (script === undefined) return
@@ -212,7 +199,8 @@ export class ImageBuilder {
         await this.#withWorkDir(async work => {
           const root = join(work, 'root')
           await this.#apt.unpack([...PYTHON, ...PIP], root)
-          await renameIfAbsent(root, place)
+          // Another process may have created it meanwhile.
+          await rename(root, place).catch(ignoreCodes('ENOTEMPTY', 'EEXIST'))
         })
       return await RootPython.open(place)
     })())
@@ -273,14 +261,9 @@ export class ImageBuilder {
 async function packLayer(root: string, file: string, options: BuilderOptions): Promise<Layer> {
   const { signal } = options
   const total = Number.parseInt(await runOrThrow('du', ['-sb', root], { signal, what: 'measuring a layer' }))
-  const tar = spawn(
-    'tar',
-    [
-      ...['--sort=name', '--mtime=@0', '--owner=0', '--group=0', '--numeric-owner', '--mode=a+rX,u+w,ug-s'],
-      ...['--format=gnu', '-C', root, '-cf', '-', '.']
-    ],
-    { stdio: ['ignore', 'pipe', 'inherit'] }
-  )
+  const fixed = ['--sort=name', '--mtime=@0', '--owner=0', '--group=0', '--numeric-owner', '--mode=a+rX,u+w,ug-s']
+  const args = [...fixed, '--format=gnu', '-C', root, '-cf', '-', '.']
+  const tar = spawn('tar', args, { stdio: ['ignore', 'pipe', 'inherit'] })
   const ended = once(tar, 'close') as Promise<[number | null]>
   const layer = await compressLayer(tar.stdout, total, file, options)
   const [code] = await ended
@@ -303,38 +286,24 @@ async function compressLayer(
   let size = 0
   await pipeline(
     tar,
-    tap(bytes => {
-      plain.update(bytes)
-      done += bytes.length
-    }),
+    tap(plain, length => (done += length)),
     // Stronger compression costs more time than it saves on a LAN.
     createGzip({ level: 1 }),
-    tap(bytes => {
-      packed.update(bytes)
-      size += bytes.length
-    }),
+    tap(packed, length => (size += length)),
     createWriteStream(file),
     { signal }
   ).finally(() => clearInterval(timer))
   return { sha256: packed.digest('hex'), size, diffId: plain.digest('hex') }
 }
 
-function tap(onData: (bytes: Buffer) => void): Transform {
+function tap(hash: Hash, count: (length: number) => void): Transform {
   return new Transform({
     transform(bytes: Buffer, _, next) {
-      onData(bytes)
+      hash.update(bytes)
+      count(bytes.length)
       next(null, bytes)
     }
   })
-}
-
-/** Tolerates another process having created the target concurrently. */
-async function renameIfAbsent(from: string, to: string): Promise<void> {
-  try {
-    await rename(from, to)
-  } catch (error) {
-    if (!['ENOTEMPTY', 'EEXIST'].includes((error as NodeJS.ErrnoException).code ?? '')) throw error
-  }
 }
 
 /** Distribution, release and architecture, for cache keys. */

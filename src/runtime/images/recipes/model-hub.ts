@@ -11,7 +11,8 @@ import { type Dispatcher, EnvHttpProxyAgent, fetch, type Response, RetryAgent } 
 import { errorMessage, NightshiftError } from '../../../model/errors.ts'
 import { totalSize } from '../../../model/files.ts'
 import { checkRelativePath } from '../../../model/paths.ts'
-import type { BuildProgressReporter } from './debian.ts'
+import type { BuildControl, BuildProgressReporter } from './debian.ts'
+import { collectBytes } from '../../../util/byte-queue.ts'
 
 interface HubFile {
   readonly url: string
@@ -27,7 +28,6 @@ const OTHER_WEIGHTS = /\.(bin|h5|msgpack|ot|pt|pth|ckpt|onnx|onnx_data|tflite)$|
 /** Maximum size of a model's metadata. */
 const MAX_METADATA_BYTES = 16 * 1024 * 1024
 const MAX_REDIRECTS = 5
-/** Default idle timeout. */
 const IDLE_TIMEOUT_S = 60
 /** Keeps the timeout within the range of timers. */
 const MAX_IDLE_TIMEOUT_S = 86_400
@@ -44,7 +44,7 @@ export class ModelHub {
   readonly #report: BuildProgressReporter
   #dispatcher: Promise<Dispatcher> | undefined
 
-  constructor({ signal, report }: { readonly signal: AbortSignal; readonly report: BuildProgressReporter }) {
+  constructor({ signal, report }: BuildControl) {
     this.#url = (process.env['HF_ENDPOINT'] || 'https://huggingface.co').replace(/\/+$/, '')
     this.#signal = signal
     this.#report = report
@@ -61,11 +61,8 @@ export class ModelHub {
     const [model = '', revision = 'main'] = name.split('@')
     this.#report(`looking up the model ${name}`)
     const { commit, paths } = await this.#metadata(model, revision)
-    const files = await Promise.all(
-      selectFiles(paths, patterns, name).map(
-        async path => await this.#file(`${this.#url}/${model}/resolve/${commit}/`, path)
-      )
-    )
+    const base = `${this.#url}/${model}/resolve/${commit}/`
+    const files = await Promise.all(selectFiles(paths, patterns, name).map(async path => await this.#file(base, path)))
     const total = totalSize(files)
     let done = 0
     for (const file of files)
@@ -79,15 +76,9 @@ export class ModelHub {
   async #metadata(model: string, revision: string): Promise<{ commit: string; paths: readonly string[] }> {
     const url = `${this.#url}/api/models/${model}/revision/${encodeURIComponent(revision)}`
     const response = await this.#request(url)
-    const parts: Uint8Array[] = []
-    let size = 0
     try {
-      for await (const part of bodyOf(response)) {
-        size += part.length
-        if (size > MAX_METADATA_BYTES) throw this.#invalidResponse(url)
-        parts.push(part)
-      }
-      const about: unknown = JSON.parse(Buffer.concat(parts).toString('utf8'))
+      const bytes = await collectBytes(bodyOf(response), MAX_METADATA_BYTES, () => this.#invalidResponse(url))
+      const about: unknown = JSON.parse(bytes.toString('utf8'))
       if (!Value.Check(MetadataSchema, about)) throw this.#invalidResponse(url)
       return { commit: about.sha, paths: about.siblings.map(({ rfilename }) => checkRelativePath(rfilename)) }
     } catch (error) {

@@ -3,7 +3,7 @@ import { dirname, join, relative, resolve } from 'node:path'
 import picomatch from 'picomatch'
 import { errorMessage, NightshiftError } from '../../../model/errors.ts'
 import { isHidden } from '../../../model/paths.ts'
-import type { BuildProgressReporter } from './debian.ts'
+import type { BuildControl } from './debian.ts'
 import { ModelHub } from './model-hub.ts'
 import type { ModelPart } from './recipe.ts'
 import { containsPath } from '../../../fs/entries.ts'
@@ -21,7 +21,7 @@ export async function placeModel(
   { name, files, folder }: ModelPart,
   dir: string,
   root: string,
-  options: { readonly signal: AbortSignal; readonly report: BuildProgressReporter }
+  options: BuildControl
 ): Promise<void> {
   const [model = ''] = name.split('@')
   const target = join(root, MODELS, model)

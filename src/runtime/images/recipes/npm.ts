@@ -1,4 +1,4 @@
-import type { BuildProgressReporter } from './debian.ts'
+import type { BuildControl } from './debian.ts'
 import { runOrThrow } from './programs.ts'
 
 /** Blocks git dependencies, whose preparation can execute arbitrary code even with --ignore-scripts. */
@@ -14,7 +14,7 @@ const WITHOUT_SHELL = { npm_config_script_shell: '/bin/true', npm_config_install
 export async function installNpm(
   packages: readonly string[],
   root: string,
-  { signal, report }: { readonly signal: AbortSignal; readonly report: BuildProgressReporter }
+  { signal, report }: BuildControl
 ): Promise<void> {
   report(`getting ${packages.join(', ')}`)
   await runOrThrow('npm', ['install', '--no-audit', '--no-fund', '--ignore-scripts', '--prefix', root, ...packages], {

@@ -6,17 +6,15 @@ import { createGunzip } from 'node:zlib'
 import picomatch from 'picomatch'
 import { NightshiftError } from '../../../model/errors.ts'
 import { checkRelativePath } from '../../../model/paths.ts'
-import type { Apt, BuildProgressReporter } from './debian.ts'
+import type { Apt, BuildControl } from './debian.ts'
 import { runOrThrow } from './programs.ts'
 import type { RootPython } from './python.ts'
 import type { PackageFile } from './recipe.ts'
 
-interface Sources {
+interface Sources extends BuildControl {
   readonly apt: Apt
   /** called only for files from PyPI */
   readonly python: () => Promise<RootPython>
-  readonly signal: AbortSignal
-  readonly report: BuildProgressReporter
 }
 
 /**

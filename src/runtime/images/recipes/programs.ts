@@ -34,7 +34,7 @@ export async function runTool(
 ): Promise<ToolResult> {
   signal.throwIfAborted()
   const child = spawn('setpriv', ['--pdeathsig', 'KILL', program, ...args], {
-    ...(cwd === undefined ? {} : { cwd }),
+    cwd,
     env: { ...process.env, LC_ALL: 'C.UTF-8', ...WITHOUT_COMPILE_CACHE, ...env },
     stdio: ['ignore', 'pipe', 'pipe']
   })
@@ -74,12 +74,14 @@ export async function runTool(
   }
 }
 
+export interface StepOptions extends ProgramOptions {
+  /** names the operation in error messages */
+  readonly what: string
+  readonly remedy?: string
+}
+
 /** Like `runTool`, but throws NS_E_IMAGE with the output tail on a non-zero exit. */
-export async function runOrThrow(
-  program: string,
-  args: readonly string[],
-  options: ProgramOptions & { readonly what: string; readonly remedy?: string }
-): Promise<string> {
+export async function runOrThrow(program: string, args: readonly string[], options: StepOptions): Promise<string> {
   const { code, stdout, tail } = await runTool(program, args, options)
   if (code === 0) return stdout
   throw new NightshiftError('NS_E_IMAGE', `${options.what} failed:\n${tail}`, {

@@ -1,22 +1,16 @@
 import { mkdir, readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { NightshiftError } from '../../../model/errors.ts'
-import type { BuildProgressReporter } from './debian.ts'
-import { runOrThrow } from './programs.ts'
+import type { BuildControl } from './debian.ts'
+import { runOrThrow, type StepOptions } from './programs.ts'
 import { libraryDirectories } from './root-filesystem.ts'
 
 /** Where Debian's Python looks for packages. */
 const SITE = 'usr/lib/python3/dist-packages'
 
-interface RunOptions {
-  readonly signal: AbortSignal
-  /** names the operation in error messages */
-  readonly what: string
-  readonly cwd?: string
+interface RunOptions extends Omit<StepOptions, 'env'> {
   /** extra packages, as installed by `install` */
   readonly packages?: string
-  readonly onLine?: (line: string) => void
-  readonly remedy?: string
 }
 
 /** Runs Python and pip from an extracted root filesystem, so the host needs neither. */
@@ -40,30 +34,20 @@ export class RootPython {
   }
 
   async run(args: readonly string[], { packages, ...options }: RunOptions): Promise<string> {
-    return await runOrThrow(
-      this.#loader,
-      ['--library-path', this.#libraries, join(this.#root, 'usr/bin/python3'), ...args],
-      {
-        // Python would otherwise import modules from the caller's working directory.
-        cwd: '/',
-        ...options,
-        env: {
-          PYTHONHOME: join(this.#root, 'usr'),
-          PYTHONPATH: packages === undefined ? '' : join(packages, SITE),
-          PYTHONDONTWRITEBYTECODE: '1',
-          PIP_ROOT_USER_ACTION: 'ignore',
-          PIP_DISABLE_PIP_VERSION_CHECK: '1'
-        }
-      }
-    )
+    const env = {
+      PYTHONHOME: join(this.#root, 'usr'),
+      PYTHONPATH: packages === undefined ? '' : join(packages, SITE),
+      PYTHONDONTWRITEBYTECODE: '1',
+      PIP_ROOT_USER_ACTION: 'ignore',
+      PIP_DISABLE_PIP_VERSION_CHECK: '1'
+    }
+    const python = ['--library-path', this.#libraries, join(this.#root, 'usr/bin/python3')]
+    // Python would otherwise import modules from the caller's working directory.
+    return await runOrThrow(this.#loader, [...python, ...args], { cwd: '/', ...options, env })
   }
 
   /** Installs a requirements file into the root filesystem at `target`. */
-  async install(
-    requirements: string,
-    target: string,
-    { signal, report }: { readonly signal: AbortSignal; readonly report: BuildProgressReporter }
-  ): Promise<void> {
+  async install(requirements: string, target: string, { signal, report }: BuildControl): Promise<void> {
     const site = join(target, SITE)
     await mkdir(site, { recursive: true })
     report('getting Python packages')
