@@ -38,22 +38,14 @@ export async function withBlockArchive<T>(
 ): Promise<T> {
   return await oneAtATime(async () => {
     signal?.throwIfAborted()
-    return await withUnpacked(archive, use, signal)
+    const dir = await mkdtemp(join(tmpdir(), 'nightshift-block-'))
+    try {
+      await unpack(archive, dir, signal)
+      return await use(await findBlockRoot(dir))
+    } finally {
+      await removeDirectory(dir)
+    }
   })
-}
-
-async function withUnpacked<T>(
-  archive: Uint8Array,
-  use: (dir: string) => Promise<T>,
-  signal?: AbortSignal
-): Promise<T> {
-  const dir = await mkdtemp(join(tmpdir(), 'nightshift-block-'))
-  try {
-    await unpack(archive, dir, signal)
-    return await use(await findBlockRoot(dir))
-  } finally {
-    await removeDirectory(dir)
-  }
 }
 
 /** Guards against decompression bombs. */
@@ -102,12 +94,7 @@ async function unpack(archive: Uint8Array, dir: string, signal?: AbortSignal): P
   } catch (thrown) {
     // a destroyed entry does not carry the cause
     const isBroken = (thrown as NodeJS.ErrnoException).code === 'STREAM_DESTROYED'
-    const error = isBroken
-      ? await feeding.then(
-          () => thrown,
-          (why: unknown) => why
-        )
-      : thrown
+    const error = isBroken ? await feeding.then(() => thrown).catch((why: unknown) => why) : thrown
     if (error instanceof NightshiftError) throw error
     throw new NightshiftError('NS_E_BLOCK_INVALID', `the data is not a block tarball: ${errorMessage(error)}`, {
       remedy: 'send the directory with manifest.json and app/ as a tar, in base64',

@@ -22,7 +22,6 @@ import { type DirectoryFile, listDirectoryFiles } from '../../fs/list-files.ts'
 import { checkCompareRules } from '../compare/rules.ts'
 import { validateCheckerConfig } from '../../model/checker-config.ts'
 
-/** A block on disk. */
 export interface BlockDirectory {
   readonly block: Block
   readonly dir: string
@@ -48,7 +47,9 @@ export async function readBlock(givenPath: string, kind?: BlockKind): Promise<Bl
   const dir = givenPath.split('/').includes('..') ? resolve(givenPath) : givenPath
   const app = join(dir, 'app')
   await checkSymlinks(dir, ['app', 'manifest.json', 'schema.json', 'template.json', 'requirements.txt', 'image.json'])
-  const listing = (await isDirectory(app)) ? await listBundle(app) : []
+  // The check of the entrypoint reports a missing or unreadable directory.
+  const found = await stat(app).catch(() => undefined)
+  const listing = found?.isDirectory() === true ? await listBundle(app) : []
   const { manifest, credentials } = withoutCredentials(
     await readManifest(dir, { files: listing.map(({ path }) => path) })
   )
@@ -73,13 +74,9 @@ export async function readBlock(givenPath: string, kind?: BlockKind): Promise<Bl
     files.push(helper)
     files.sort((a, b) => comparePaths(a.path, b.path))
   }
+  const hash = blockHash({ manifest, files, paramsSchema })
   return {
-    block: {
-      manifest,
-      files,
-      hash: blockHash({ manifest, files, ...(paramsSchema === undefined ? {} : { paramsSchema }) }),
-      ...(paramsSchema === undefined ? {} : { paramsSchema })
-    },
+    block: { manifest, files, hash, ...(paramsSchema === undefined ? {} : { paramsSchema }) },
     dir,
     ...(credentials === undefined ? {} : { credentials }),
     ...(template === undefined ? {} : { template }),
@@ -102,10 +99,7 @@ export function sandboxFile(
 }
 
 /** Strips the registry credentials from a manifest; only the coordinator may hold them. */
-export function withoutCredentials(manifest: Manifest): {
-  readonly manifest: Manifest
-  readonly credentials?: { readonly username: string; readonly token: string }
-} {
+export function withoutCredentials(manifest: Manifest): Pick<BlockDirectory, 'credentials'> & Pick<Block, 'manifest'> {
   const { token, ...config } = manifest.platform_config
   if (token === undefined) return { manifest }
   return { manifest: { ...manifest, platform_config: config }, credentials: { username: config.username ?? '', token } }
@@ -125,16 +119,6 @@ async function readSchema(dir: string): Promise<Readonly<Record<string, unknown>
   return json.value
 }
 
-async function isDirectory(path: string): Promise<boolean> {
-  try {
-    return (await stat(path)).isDirectory()
-  } catch {
-    // It is missing or unreadable. The check of the entrypoint reports that.
-    return false
-  }
-}
-
-/** Limits of a block's app directory. */
 export const BUNDLE_LIMITS = { files: LIMITS.appFiles, bytes: LIMITS.appBytes } as const
 
 const IGNORED: ReadonlySet<string> = new Set(['.git', '__pycache__', '.DS_Store'])

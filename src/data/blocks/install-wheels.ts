@@ -1,13 +1,11 @@
-import { execFile } from 'node:child_process'
 import { mkdir, readdir, readFile, rename, writeFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
-import { promisify } from 'node:util'
 import { removeTree } from '../../fs/remove-tree.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { PYTHON_PACKAGES_DIR } from '../../runtime/runner/python-harness.ts'
 import { normalizedName, type PyodideDistribution } from './pyodide-distribution.ts'
+import { runFile } from '../../util/run-file.ts'
 
-const run = promisify(execFile)
 const PIP_TIMEOUT_MS = 10 * 60_000
 const UNSATISFIABLE = /No matching distribution found|ResolutionImpossible/
 
@@ -77,7 +75,7 @@ export async function installWheels(
 }
 
 async function pip(command: string, { python, platform }: PyodideDistribution, args: readonly string[]): Promise<void> {
-  await run(
+  await runFile(
     'python3',
     [
       ...['-m', 'pip', command, '--quiet', '--disable-pip-version-check', '--no-input', '--only-binary=:all:'],

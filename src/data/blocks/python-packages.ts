@@ -45,12 +45,8 @@ export async function readBlockWithPackages(
   if (before !== undefined && (JSON.parse(before) as Fetched).for === mark) return found
   await requireTrust(dir)
   log(`fetching the packages of ${requirements.path}`)
-  const wheels = await installWheels(
-    { path: requirements.path, text: packagesIn(requirements) },
-    packagesDir,
-    pyodide,
-    log
-  )
+  const wanted = { path: requirements.path, text: packagesIn(requirements) }
+  const wheels = await installWheels(wanted, packagesDir, pyodide, log)
   log('compiling them, so that tasks start faster')
   const failure = await compilePackages(packagesDir).catch(errorMessage)
   if (failure !== undefined) log(`warning: each task will compile them itself: ${failure}`)

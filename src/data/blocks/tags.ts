@@ -30,9 +30,8 @@ export function parseTag(text: string): Tag {
     })
   }
   if (match === undefined) return { name }
-  return match[2] === undefined
-    ? { name, major: Number(match[1]) }
-    : { name, major: Number(match[1]), minor: Number(match[2]) }
+  const tag = { name, major: Number(match[1]) }
+  return match[2] === undefined ? tag : { ...tag, minor: Number(match[2]) }
 }
 
 /**

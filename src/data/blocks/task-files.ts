@@ -155,11 +155,8 @@ export async function* resultsIndex(layout: AsyncIterable<PlacedFile>): AsyncIte
   }
   yield Buffer.from(`${current === -1 ? '' : ']'}},\n"files":{`)
   let separator = ''
-  for await (const {
-    chunk,
-    placedPath,
-    file: { path, size, sha256 }
-  } of layout) {
+  for await (const { chunk, placedPath, file } of layout) {
+    const { path, size, sha256 } = file
     yield Buffer.from(`${separator}${JSON.stringify(placedPath)}:${JSON.stringify({ chunk, path, size, sha256 })}`)
     separator = ',\n'
   }

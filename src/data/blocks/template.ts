@@ -62,25 +62,17 @@ export function normaliseTemplate(raw: JsonObject, file: string): Template {
   }
 }
 
-const TOP = spellings(
-  [
-    'id',
-    'description',
-    'app',
-    'partitioner',
-    'assembler',
-    'dataSource',
-    'dataDestination',
-    'params',
-    'default_params',
-    'config'
-  ],
-  { name: 'id', template_id: 'id', default_parameters: 'default_params', parameters: 'params' }
-)
+const BLOCKS = ['partitioner', 'app', 'assembler'] as const
+const ENDPOINTS = ['dataSource', 'dataDestination']
+const TOP = spellings(['id', 'description', ...BLOCKS, ...ENDPOINTS, 'params', 'default_params', 'config'], {
+  name: 'id',
+  template_id: 'id',
+  default_parameters: 'default_params',
+  parameters: 'params'
+})
 
 const ENDPOINT = spellings(['dataSourceDescriptor'], { descriptor: 'dataSourceDescriptor' })
 const CONFIG = spellings(['taskTimeout', 'jobTimeout', 'retries', 'isTestJob', 'trust'])
-const BLOCKS = ['partitioner', 'app', 'assembler'] as const
 const BLOCK_KEYS = spellings(BLOCKS)
 const WRAPPER = spellings(['app_id', 'version', 'parameters'], { id: 'app_id', name: 'app_id', params: 'parameters' })
 const check = schemaCheck(TemplateSchema)
@@ -98,7 +90,7 @@ function unwrap(value: unknown): { tag: string | undefined; parameters: unknown 
 
 function endpoints(top: JsonObject): JsonObject {
   const result: JsonObject = {}
-  for (const key of ['dataSource', 'dataDestination']) {
+  for (const key of ENDPOINTS) {
     const value = top[key]
     if (typeof value === 'string') result[key] = { dataSourceDescriptor: value }
     else if (isObject(value)) result[key] = canonicalKeys(value, ENDPOINT)

@@ -20,14 +20,9 @@ export function clipText(text: string): string {
 }
 
 function withShortTexts<T extends AcceptedDifference | Difference>(difference: T): T {
-  const { file, place, expected, actual } = difference
-  return {
-    ...difference,
-    file: clipText(file),
-    place: clipText(place),
-    expected: clipText(expected),
-    actual: clipText(actual)
-  }
+  const short = { ...difference }
+  for (const key of ['file', 'place', 'expected', 'actual'] as const) short[key] = clipText(short[key])
+  return short
 }
 
 function largestFirst(a: Difference, b: Difference): number {

@@ -16,6 +16,7 @@ import { remaindersOf } from './remainders.ts'
 import { correctedCommand } from './released-commands.ts'
 import { comparedFileTest, ruleFinder } from './rules.ts'
 import { type ComparedFile, printThrough, type ThroughSandbox } from './through.ts'
+import { tryParseJson } from '../../util/json.ts'
 
 export const COMPARATOR: Pick<ProgramEngine, 'name' | 'program'> = {
   name: 'compare',
@@ -133,11 +134,6 @@ async function runProgram(
 
 /** The program has read untrusted files, so its answer is untrusted too. */
 function parseAnswer(text: string): Comparison | string {
-  try {
-    const answer: unknown = JSON.parse(text)
-    if (Value.Check(ComparisonSchema, answer)) return answer
-  } catch (error) {
-    if (!(error instanceof SyntaxError)) throw error
-  }
-  return 'its answer is malformed'
+  const answer = tryParseJson(text)
+  return Value.Check(ComparisonSchema, answer) ? answer : 'its answer is malformed'
 }

@@ -10,7 +10,6 @@ import { clipText } from './findings.ts'
 
 export type ComparedFile = InputFile & Pick<FileRef, 'sha256'>
 
-/** The app's sandbox. */
 export interface ThroughSandbox {
   /** Runs a task of the app that `asThroughTask` has changed. */
   readonly run: (extraInputs: NonNullable<Task['extraInputs']>, collect: TaskIo['collect']) => Promise<TaskOutcome>

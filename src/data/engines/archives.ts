@@ -132,13 +132,11 @@ const NOTHING = Buffer.alloc(0)
 /** Streams a zip archive. Opens one entry at a time. Equal entries give equal bytes. */
 export async function* zipArchive(
   entries: AsyncIterable<ZipEntry> | Iterable<ZipEntry>,
-  options: { compress: boolean; signal: AbortSignal }
+  { compress, signal }: { compress: boolean; signal: AbortSignal }
 ): AsyncIterable<Uint8Array> {
   const zip = new yazl.ZipFile() as yazl.ZipFile & { entries: readonly ListedEntry[] }
   const output = zip.outputStream as Readable
-  const fail = (error: Error): void => {
-    output.destroy(error)
-  }
+  const fail = (error: Error): void => void output.destroy(error)
   let current: Readable | undefined
   let giveUp = fail
   zip.on('error', fail)
@@ -146,26 +144,18 @@ export async function* zipArchive(
     const directory = new ByteQueue()
     let done = 0
     for await (const { path, isExecutable, open } of entries) {
-      options.signal.throwIfAborted()
+      signal.throwIfAborted()
       if (output.destroyed) return
+      const mode = REGULAR_FILE | modeOf(isExecutable)
       await new Promise<void>((begun, refuse) => {
         giveUp = refuse
-        zip.addReadStreamLazy(
-          path,
-          {
-            mtime: EPOCH,
-            mode: REGULAR_FILE | modeOf(isExecutable),
-            compress: options.compress,
-            forceDosTimestamp: true
-          },
-          give => {
-            const data = Readable.from(open(), { objectMode: false, signal: options.signal })
-            data.once('error', fail)
-            current = data
-            give(null, data)
-            begun()
-          }
-        )
+        zip.addReadStreamLazy(path, { mtime: EPOCH, mode, compress, forceDosTimestamp: true }, give => {
+          const data = Readable.from(open(), { objectMode: false, signal })
+          data.once('error', fail)
+          current = data
+          give(null, data)
+          begun()
+        })
       })
       // yazl scans all entries to find the next, which takes hours and gigabytes for a million. Drop finished entries
       // and keep only their central directory records.

@@ -133,20 +133,16 @@ class Tree {
   async write(path: string, data: AsyncIterable<Uint8Array>, chunk: number, mode?: OutputMode): Promise<void> {
     const hash = createHash('sha256')
     const before = this.#written.get(path)
-    if (before === undefined) {
-      await this.#out.write(path, hashed(data, hash), mode)
-    } else {
-      for await (const part of data) hash.update(part)
-    }
+    if (before === undefined) await this.#out.write(path, hashed(data, hash), mode)
+    else for await (const part of data) hash.update(part)
     const content = hash.digest('base64')
-    if (before !== undefined && before.content !== content) {
+    if (before === undefined) this.#written.set(path, { chunk, content })
+    else if (before.content !== content)
       throw new NightshiftError(
         'NS_E_ENGINE_FAILED',
         `chunk ${before.chunk} and chunk ${chunk} both wrote ${path}, with different content`,
         { remedy: 'let each task write only the files of its own module' }
       )
-    }
-    if (before === undefined) this.#written.set(path, { chunk, content })
   }
 }
 

@@ -1,6 +1,7 @@
 import MarkdownIt from 'markdown-it'
 import { NightshiftError } from '../../model/errors.ts'
 import { MAX_RECORD_BYTES } from './input/records.ts'
+import { badInput } from './input/streams.ts'
 
 /** A block of a document. Concatenating all parts reproduces it. */
 export interface DocumentPart {
@@ -22,7 +23,7 @@ MARKDOWN.block.State = class extends MARKDOWN.block.State {
   #left = SPARE_TOKENS + TOKENS_PER_BYTE * this.src.length
 
   override push(...about: Parameters<InstanceType<typeof MARKDOWN.block.State>['push']>) {
-    if (--this.#left < 0) throw tooSparse()
+    if (--this.#left < 0) throw badInput('the rows of tables in the Markdown lack too many cells', AS_TEXT)
     const token = super.push(...about)
     if (token.level > 0) this.tokens.pop()
     return token
@@ -100,18 +101,8 @@ function partsOf(bytes: Buffer, isStart: boolean): DocumentPart[] {
 
 const AS_TEXT = 'cut it as plain text: set "format" to text, and a "size"'
 
-function tooSparse(): NightshiftError {
-  return new NightshiftError('NS_E_INPUT_UNREADABLE', 'the rows of tables in the Markdown lack too many cells', {
-    remedy: AS_TEXT
-  })
-}
-
 function tooLong(file: string): NightshiftError {
-  return new NightshiftError(
-    'NS_E_INPUT_UNREADABLE',
-    `${file} has a table, list or piece of code of more than ${MAX_BLOCK_BYTES} bytes`,
-    { remedy: AS_TEXT }
-  )
+  return badInput(`${file} has a table, list or piece of code of more than ${MAX_BLOCK_BYTES} bytes`, AS_TEXT)
 }
 
 /** Longest paragraph that stays whole. */

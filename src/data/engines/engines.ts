@@ -12,7 +12,7 @@ import { csvAssembler } from './csv-assembler.ts'
 import { databaseEngines, parquetRows } from './databases.ts'
 import { documentAssembler, documentPartitioner } from './documents.ts'
 import { dataFiles, PARQUET_START } from './input/file-names.ts'
-import { peek } from './input/streams.ts'
+import { firstBytes } from './input/streams.ts'
 import { extractPartitioner } from './json-elements.ts'
 import { logsAssembler } from './logs/logs-assembler.ts'
 import { timePartitioner } from './logs/time-partitioner.ts'
@@ -84,11 +84,6 @@ export async function partitionerFor(
   source: readonly SourceFile[]
 ): Promise<Partitioner | ProgramEngine | undefined> {
   const first = name === parquetRows.name ? dataFiles(source).find(({ size }) => size > 0) : undefined
-  if (first === undefined) return builtinEngines.partitioner(name, source)
-  const { head, close } = await peek(
-    first.open({ start: 0, end: Math.min(first.size, PARQUET_START.length) }),
-    PARQUET_START.length
-  )
-  await close()
-  return head.equals(PARQUET_START) ? parquetRows : builtinEngines.partitioner(name, source)
+  const isParquet = first !== undefined && PARQUET_START.equals(await firstBytes(first, PARQUET_START.length))
+  return isParquet ? parquetRows : builtinEngines.partitioner(name, source)
 }

@@ -103,23 +103,9 @@ made each 2, 3, 4 … times as large: then the image is too. ${WITH_SHARP}`,
   program: { ...SHARP, readsSource: true }
 }
 
-const IMAGE_EXTENSIONS = new Set([
-  '.png',
-  '.jpg',
-  '.jpeg',
-  '.webp',
-  '.avif',
-  '.gif',
-  '.svg',
-  '.bmp',
-  '.ico',
-  '.tif',
-  '.tiff'
-])
+const IMAGE_EXTENSION = /^\.(png|jpe?g|webp|avif|gif|svg|bmp|ico|tiff?)$/i
 
-function isImage(path: string): boolean {
-  return IMAGE_EXTENSIONS.has(posix.extname(path).toLowerCase())
-}
+const isImage = (path: string): boolean => IMAGE_EXTENSION.test(posix.extname(path))
 
 function noImages(others: readonly string[]): NightshiftError {
   return new NightshiftError(

@@ -5,7 +5,7 @@ import { MAX_JSON_KEY_LENGTH } from '../../util/json-memory.ts'
 import { dataFiles, extensionOf } from './input/file-names.ts'
 import { inputOptions, TEXT_INPUT } from './input/parameters.ts'
 import { MAX_RECORD_BYTES, type RecordBlock } from './input/records.ts'
-import { peek } from './input/streams.ts'
+import { badInput, peek } from './input/streams.ts'
 import { decodeUtf8, HEAD_BYTES, readText } from './input/text.ts'
 import { describe } from './parameters.ts'
 import { SIZE } from './quantities.ts'
@@ -64,10 +64,9 @@ async function* elements(
   for await (const piece of withFinalNewline(data)) {
     const spans = finder.write(piece, file).concat(piece === FINAL_NEWLINE ? finder.end(file) : [])
     if (finder.maxKeyLength > MAX_JSON_KEY_LENGTH)
-      throw new NightshiftError(
-        'NS_E_INPUT_UNREADABLE',
+      throw badInput(
         `${file} has a name of more than ${MAX_JSON_KEY_LENGTH} characters`,
-        { remedy: 'cut the file by "lines" or "bytes"' }
+        'cut the file by "lines" or "bytes"'
       )
     const all = Buffer.concat([rest, piece])
     const lines: Buffer[] = []
@@ -89,9 +88,10 @@ async function* elements(
 }
 
 function tooLarge(file: string, limit: string): NightshiftError {
-  return new NightshiftError('NS_E_INPUT_UNREADABLE', `${file} has a value of more than ${limit}`, {
-    remedy: 'name the list within it with "path", or cut the file by "bytes"'
-  })
+  return badInput(
+    `${file} has a value of more than ${limit}`,
+    'name the list within it with "path", or cut the file by "bytes"'
+  )
 }
 
 /** The tokenizer reports a number only when something follows it. */
@@ -118,9 +118,10 @@ function lineOf(bytes: Buffer, isMember: boolean, file: string): Buffer | undefi
 }
 
 function notJson(file: string, why: string): NightshiftError {
-  return new NightshiftError('NS_E_INPUT_UNREADABLE', `${file} is not JSON: ${why}`, {
-    remedy: 'fix the file at that place; a program such as jq shows where it breaks'
-  })
+  return badInput(
+    `${file} is not JSON: ${why}`,
+    'fix the file at that place; a program such as jq shows where it breaks'
+  )
 }
 
 /** Python writes NaN and Infinity by default. The tokenizer names only their first letter. */
@@ -128,10 +129,9 @@ function nonFiniteNumber(file: string, tokenizerMessage: string): NightshiftErro
   const [, letter, position] = /^Unexpected "([NI])".*absolute position "(\d+)"/.exec(tokenizerMessage) ?? []
   if (letter === undefined) return undefined
   const word = letter === 'N' ? 'NaN' : 'Infinity'
-  return new NightshiftError(
-    'NS_E_INPUT_UNREADABLE',
+  return badInput(
     `${file} is not JSON: at byte ${position} it has a word such as ${word}, which Python writes`,
-    { remedy: 'write null instead; "jq . FILE" replaces NaN with null, and Infinity with the largest number' }
+    'write null instead; "jq . FILE" replaces NaN with null, and Infinity with the largest number'
   )
 }
 
@@ -222,10 +222,9 @@ class ElementFinder {
     if (this.#takesRecords) this.#takeRecord(this.#written)
     if (this.#found || this.#takesRecords) return this.#spans
     const there = [...this.#seen].slice(0, 10).join(', ')
-    throw new NightshiftError(
-      'NS_E_INPUT_UNREADABLE',
+    throw badInput(
       `${file} has no list or object at "${this.#pointer}"${there === '' ? '' : `; beside it there are ${there}`}`,
-      { remedy: 'set "path" to the JSON Pointer of a list, such as /data/items' }
+      'set "path" to the JSON Pointer of a list, such as /data/items'
     )
   }
 

@@ -1,9 +1,7 @@
 import { createHash } from 'node:crypto'
-import { execFile } from 'node:child_process'
 import { mkdir, mkdtemp, readdir, readFile, rename, rm, stat } from 'node:fs/promises'
 import { createRequire } from 'node:module'
 import { dirname, join } from 'node:path'
-import { promisify } from 'node:util'
 import type { EnginePart, ProgramEngine } from '../../model/block.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import type { InputFile } from '../../model/task.ts'
@@ -11,10 +9,9 @@ import { ModelHub } from '../../runtime/images/recipes/model-hub.ts'
 import { WITHOUT_COMPILE_CACHE } from '../../runtime/images/recipes/programs.ts'
 import { enginePartsDirectory } from '../../util/paths.ts'
 import { cachedProgramSource, PACKAGE_ROOT } from '../../util/program-files.ts'
+import { runFile } from '../../util/run-file.ts'
 
-interface PartContent {
-  readonly name: string
-  readonly version: string
+interface PartContent extends Package {
   /** files to keep; by default the whole package and its dependencies */
   readonly files?: readonly string[]
   /** a pretrained model to download with it */
@@ -49,7 +46,7 @@ export async function installPart(part: EnginePart, signal: AbortSignal): Promis
   const fresh = await mkdtemp(`${target}.new-`)
   try {
     const options = ['--no-audit', '--no-fund', '--ignore-scripts', '--loglevel=error', '--save-exact']
-    await promisify(execFile)('npm', ['install', '--prefix', fresh, ...options, `${name}@${version}`], {
+    await runFile('npm', ['install', '--prefix', fresh, ...options, `${name}@${version}`], {
       signal,
       env: { ...process.env, ...WITHOUT_COMPILE_CACHE },
       timeout: INSTALL_TIMEOUT_MS

@@ -66,12 +66,11 @@ function* combinations(grid: Grid): Iterable<string> {
   }
   for (let index = 0; index < total; index++) {
     let rest = index
-    const point = axes.map(() => 0)
-    for (let axis = axes.length - 1; axis >= 0; axis--) {
-      const { length } = axes[axis]?.[1] ?? []
-      point[axis] = rest % length
-      rest = Math.floor(rest / length)
-    }
-    yield `{${axes.map(([name, list], axis) => `${name}:${list[point[axis] ?? 0] ?? 'null'}`).join(',')}}`
+    const point = axes.toReversed().map(([name, list]) => {
+      const value = list[rest % list.length] ?? 'null'
+      rest = Math.floor(rest / list.length)
+      return `${name}:${value}`
+    })
+    yield `{${point.reverse().join(',')}}`
   }
 }

@@ -1,5 +1,4 @@
 import type { ChunkData, Partitioner, SourceFile } from '../../model/block.ts'
-import { NightshiftError } from '../../model/errors.ts'
 import { dataFiles, formatOf, type RowFormat } from './input/file-names.ts'
 import { inputOptions, TABLE_INPUT, TEXT_INPUT } from './input/parameters.ts'
 import { warnOfDirectoryColumns } from './input/partition-directories.ts'
@@ -197,7 +196,11 @@ export async function* cutRecords(
     for (let count = 1; (await reader.hasMore()) || (count === 1 && header.length > 0); count++) {
       signal.throwIfAborted()
       const start = headerPart.end + reader.offset
-      if (count * header.length > SPARE_HEADER_BYTES + HEADERS_PER_BYTE * start) throw longHeader(header.length, file)
+      if (count * header.length > SPARE_HEADER_BYTES + HEADERS_PER_BYTE * start)
+        throw badInput(
+          `the header of ${file} has ${header.length} bytes, far more than its rows`,
+          'choose larger chunks, or set "header" to false'
+        )
       const data = chunk(reader, header, cut)
       const place = () => ({ file, parts: [headerPart, { start, end: headerPart.end + reader.offset }] })
       yield Object.assign(data, offset === undefined ? { file } : { file, place })
@@ -211,14 +214,6 @@ export async function* cutRecords(
 /** Limits header repetition: a long header above short rows could amplify a small file to terabytes. */
 const SPARE_HEADER_BYTES = 256 * 1024 * 1024
 const HEADERS_PER_BYTE = 100
-
-function longHeader(bytes: number, file: string): NightshiftError {
-  return new NightshiftError(
-    'NS_E_INPUT_UNREADABLE',
-    `the header of ${file} has ${bytes} bytes, far more than its rows`,
-    { remedy: 'choose larger chunks, or set "header" to false' }
-  )
-}
 
 async function* chunk(reader: RecordReader, header: Uint8Array, cut: Cut): AsyncGenerator<Uint8Array> {
   if (header.length > 0) yield header

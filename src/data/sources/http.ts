@@ -5,6 +5,7 @@ import { remoteLocationName, type ResolvedLocation } from './locations.ts'
 import type { Connections } from '../../network/network-guard.ts'
 import type { RemoteStore } from './store-types.ts'
 import { skipBytes } from '../../util/skip-bytes.ts'
+import { orUndefined } from '../../util/fallible.ts'
 
 type HttpLocation = Extract<ResolvedLocation, { readonly kind: 'http' }>
 
@@ -105,17 +106,14 @@ function versionOf(response: Response): string | undefined {
   return tag.startsWith('W/') ? (response.headers.get('last-modified') ?? undefined) : tag
 }
 
-/** The name from Content-Disposition, else the last segment of the final URL. */
+/** The name from Content-Disposition if it is valid, else the last segment of the final URL. */
 function fileName(response: Response): string {
   const disposition = response.headers.get('content-disposition') ?? ''
   const encoded = /filename\*=UTF-8''([^;]+)/i.exec(disposition)?.[1]
   const plain = /filename="?([^";]+)"?/i.exec(disposition)?.[1]
   for (const name of [encoded, plain, new URL(response.url).pathname.split('/').at(-1)]) {
-    try {
-      if (name !== undefined && name !== '') return checkRelativePath(decodeURIComponent(name).replaceAll('/', '_'))
-    } catch {
-      // invalid file name; try the next candidate
-    }
+    const path = name && orUndefined(() => checkRelativePath(decodeURIComponent(name).replaceAll('/', '_')))
+    if (path) return path
   }
   return 'data.bin'
 }

@@ -142,7 +142,7 @@ export function blobSource(blobs: BlobStore, refs: readonly FileRef[]): SourceFi
 
 /** The input of a job without input: one empty file, which gives partitioners something to pass on. */
 export function bypassSource(): SourceFile[] {
-  return [{ path: 'data.bin', size: 0, open: () => nothing() }]
+  return [{ path: 'data.bin', size: 0, open: nothing }]
 }
 
 async function* nothing(): AsyncIterable<Uint8Array> {}

@@ -74,14 +74,8 @@ export function resolveRemoteLocation(location: DataLocation, login: StorageCred
   // it is interpolated into the host name
   if (!/^[a-z\d][a-z\d-]{0,62}$/i.test(region))
     throw new NightshiftError('NS_E_CONFIG', `"${region}" is not a region`, { remedy: 'name one such as eu-west-1' })
-  return {
-    kind: 's3',
-    bucket: required('bucketName'),
-    path,
-    region,
-    ...(endpoint === undefined ? {} : { endpoint }),
-    ...known
-  }
+  const bucket = required('bucketName')
+  return { kind: 's3', bucket, path, region, ...(endpoint === undefined ? {} : { endpoint }), ...known }
 }
 
 /** The display URL of a location, without credentials. */

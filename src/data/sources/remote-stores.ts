@@ -51,11 +51,8 @@ export async function* readRemoteFile(file: RemoteFile, signal: AbortSignal): As
       throw new Error(`it broke off after ${at} of ${file.size} bytes`)
     } catch (error) {
       failures++
-      await backOffOrThrow(
-        { code: 'NS_E_INPUT_UNREADABLE', what: `${file.path} could not be read`, signal },
-        failures,
-        error
-      )
+      const what = `${file.path} could not be read`
+      await backOffOrThrow({ code: 'NS_E_INPUT_UNREADABLE', what, signal }, failures, error)
     }
   }
 }

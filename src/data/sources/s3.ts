@@ -75,21 +75,15 @@ export function openS3(location: S3Location, connections: Connections): RemoteSt
 function clientFor({ region, endpoint, login }: S3Location, { httpAgent, httpsAgent }: Connections): S3Client {
   // silences the SDK's Node deprecation warning
   process.env['AWS_SDK_JS_NODE_VERSION_SUPPORT_WARNING_DISABLED'] = 'true'
+  const { accessKey: accessKeyId = '', secretKey: secretAccessKey = '' } = login ?? {}
   const client = new S3Client({
     region,
     followRegionRedirects: true,
     // the session request of a directory bucket cannot be aborted
     disableS3ExpressSessionAuth: true,
     ...(endpoint === undefined ? {} : { endpoint, forcePathStyle: true }),
-    ...(login === undefined
-      ? { credentials: { accessKeyId: '', secretAccessKey: '' }, signer: { sign: async request => request } }
-      : {
-          credentials: {
-            accessKeyId: login.accessKey,
-            secretAccessKey: login.secretKey,
-            sessionToken: login.params['sessionToken']
-          }
-        }),
+    credentials: { accessKeyId, secretAccessKey, sessionToken: login?.params['sessionToken'] },
+    ...(login === undefined && { signer: { sign: async request => request } }),
     requestChecksumCalculation: 'WHEN_REQUIRED',
     responseChecksumValidation: 'WHEN_REQUIRED',
     requestHandler: { httpAgent, httpsAgent, connectionTimeout: CONNECT_MS, socketTimeout: SOURCE_READ_TIMEOUT_MS }
@@ -301,13 +295,8 @@ function s3Bucket(Bucket: string, client: S3Client): Bucket {
       // the credentials may lack permission to list uploads
       if (size > partSize) await abortEarlierUploads(Key, signal).catch(() => undefined)
       signal.throwIfAborted()
-      const params = { Bucket, Key, Body }
-      await new Upload({
-        client: abortableClient(signal, client, sha256),
-        params,
-        partSize,
-        queueSize: PART_CONCURRENCY
-      }).done()
+      const options = { params: { Bucket, Key, Body }, partSize, queueSize: PART_CONCURRENCY }
+      await new Upload({ client: abortableClient(signal, client, sha256), ...options }).done()
     },
     async tryWrite(Key, abortSignal) {
       const withWrongChecksum = new PutObjectCommand({ Bucket, Key, Body: '\n', ContentMD5: hash('md5', '', 'base64') })

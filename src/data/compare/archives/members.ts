@@ -15,10 +15,8 @@ export interface Member {
 export function pairMembers<T extends Member>(lists: Both<readonly T[]>): readonly Both<T>[] {
   const byName = (a: T, b: T): number => (a.name === b.name ? 0 : a.name < b.name ? -1 : 1)
   const sorted = both(lists, list => list.toSorted(byName))
-  requireSame(
-    'members',
-    both(sorted, list => list.map(({ name, attributes }) => `${name} (${attributes})`))
-  )
+  const described = both(sorted, list => list.map(({ name, attributes }) => `${name} (${attributes})`))
+  requireSame('members', described)
   return sorted[0].map((member, i) => [member, sorted[1][i] as T])
 }
 

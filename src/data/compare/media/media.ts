@@ -28,32 +28,21 @@ export async function compareMedia(pair: FilePair): Promise<void> {
   const [header, otherHeader] = both(regions, region =>
     container.demuxer === 'png_pipe' ? pngHeaderOf(region) : undefined
   )
+  const compareOutlines = (bytes: number, otherBytes: number): void =>
+    requireSameOutline(pair, [container.outline(regions[0], bytes), container.outline(regions[1], otherBytes)])
   if (header !== undefined && otherHeader !== undefined) {
-    requireSame(
-      'size',
-      both([header, otherHeader], ({ width, height }) => [`${width} × ${height}`])
-    )
-    requireSameOutline(
-      pair,
-      both(regions, region => container.outline(region, 0))
-    )
+    const sizes = both([header, otherHeader], ({ width, height }) => [`${width} × ${height}`])
+    requireSame('size', sizes)
+    compareOutlines(0, 0)
     return judge(pair, await comparePngPixels(regions, header), DEFAULT_PSNR.image.lossless)
   }
   // an image's outline needs no decoder, and shows the variants that ffmpeg would misread
-  if (container.isImage)
-    requireSameOutline(
-      pair,
-      both(regions, region => container.outline(region, 0))
-    )
+  if (container.isImage) compareOutlines(0, 0)
   await withPaths(regions, async paths => {
     const inputs = both(paths, path => ['-f', container.demuxer, '-i', `file:${path}`])
     const [a, b] = [await probeStreams(inputs[0]), await probeStreams(inputs[1])]
     requireSame('properties', [a.properties, b.properties])
-    if (!container.isImage)
-      requireSameOutline(pair, [
-        container.outline(regions[0], a.packetBytes),
-        container.outline(regions[1], b.packetBytes)
-      ])
+    if (!container.isImage) compareOutlines(a.packetBytes, b.packetBytes)
     for (const stream of a.streams.filter(isDecoded)) await compareStream(pair, inputs, stream, container)
   })
 }

@@ -27,12 +27,8 @@ interface Header {
 export function pngHeaderOf(file: Region): Header | undefined {
   const head = file.read(12, 17)
   if (head.length < 17 || head.toString('latin1', 0, 4) !== 'IHDR' || head.readUIntBE(14, 3) !== 0) return undefined
-  const [width, height, depth, type] = [
-    head.readUInt32BE(4),
-    head.readUInt32BE(8),
-    head.readUInt8(12),
-    head.readUInt8(13)
-  ]
+  const [width, height] = [head.readUInt32BE(4), head.readUInt32BE(8)]
+  const [depth, type] = [head.readUInt8(12), head.readUInt8(13)]
   const channels = CHANNELS[type] ?? 0
   const rowBytes = (width * channels * Math.max(depth, 8)) / 8
   const isValid = (channels === 1 ? [1, 2, 4, 8, 16] : [8, 16]).includes(depth) && height > 0 && rowBytes > 0

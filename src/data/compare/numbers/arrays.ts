@@ -32,12 +32,10 @@ export async function compareNpy(pair: FilePair): Promise<void> {
     const [start, length] = head[6] === 1 ? [10, head.readUInt16LE(8)] : [12, head.readUInt32LE(8)]
     expect(length <= MAX_HEADER_BYTES, 'its header is too long')
     const version = `version ${head[6] ?? 0}.${head[7] ?? 0}`
-    return { version, header: region.text(start, length), data: region.slice(start + length) }
+    const header = region.text(start, length)
+    return { header, described: [version, header.trim(), header], data: region.slice(start + length) }
   })
-  requireSame(
-    'header',
-    both([a, b], ({ version, header }) => [version, header.trim(), header])
-  )
+  requireSame('header', [a.described, b.described])
   // the arrays of an npz are named after their members, whereas a file's name varies between chunks
   const layout = npyLayout(a.header, pair.isMember ? pair.name.replace(/\.npy$/, '') : undefined)
   expect(a.data.size === sizeOf(layout) && b.data.size === sizeOf(layout), 'its size does not match its shape')
@@ -53,20 +51,12 @@ function npyLayout(header: string, key: string | undefined): ArrayLayout {
   const names = [...descr.matchAll(/\('([^']*)'/g)].map(([, name]) => name)
   const fields = types.flatMap(([, byteOrder, kind = '', size], column) => {
     const bytes = Number(size) * (kind === 'U' ? 4 : kind === 'c' ? 0.5 : 1)
-    const field = {
-      column,
-      name: names[column],
-      type: elementType(kind === 'c' ? 'f' : kind, bytes, byteOrder !== '>')
-    }
+    const type = elementType(kind === 'c' ? 'f' : kind, bytes, byteOrder !== '>')
+    const field = { column, name: names[column], type }
     return kind === 'c' ? [field, field] : [field]
   })
-  return {
-    name: 'element',
-    key,
-    shape: (sizes.match(/\d+/g) ?? []).map(Number),
-    isColumnMajor: order === 'True',
-    fields
-  }
+  const shape = (sizes.match(/\d+/g) ?? []).map(Number)
+  return { name: 'element', key, shape, isColumnMajor: order === 'True', fields }
 }
 
 const Tensors = Type.Record(

@@ -29,11 +29,8 @@ export function binaryDifference(
   for (const type of TYPES)
     for (let offset = 0; offset < (hasHeader ? 1 : type.bytes); offset++) {
       const start = Math.max(offset, first - ((first - offset + type.bytes) % type.bytes))
-      const values = firstRounded(
-        both(bodies, body => body.read(start, SAMPLE_BYTES)),
-        type,
-        hasHeader ? 1 : ROUNDED.minWords
-      )
+      const samples = both(bodies, body => body.read(start, SAMPLE_BYTES))
+      const values = firstRounded(samples, type, hasHeader ? 1 : ROUNDED.minWords)
       if (values === undefined) continue
       return {
         format: `binary f${type.bytes}${hasHeader ? after : offset === 0 ? '' : ` from ${offset}`}`,

@@ -27,18 +27,11 @@ function bfloat16(half: number): number {
 }
 
 function floatReader(name: string, isLittleEndian: boolean): ElementType['read'] {
-  switch (name) {
-    case 'f8':
-      return (view, at) => view.getFloat64(at, isLittleEndian)
-    case 'f4':
-      return (view, at) => view.getFloat32(at, isLittleEndian)
-    case 'f2':
-      return (view, at) => float16(view.getUint16(at, isLittleEndian))
-    case 'bf2':
-      return (view, at) => bfloat16(view.getUint16(at, isLittleEndian))
-    default:
-      return undefined
-  }
+  if (name === 'f8') return (view, at) => view.getFloat64(at, isLittleEndian)
+  if (name === 'f4') return (view, at) => view.getFloat32(at, isLittleEndian)
+  if (name === 'f2') return (view, at) => float16(view.getUint16(at, isLittleEndian))
+  if (name === 'bf2') return (view, at) => bfloat16(view.getUint16(at, isLittleEndian))
+  return undefined
 }
 
 /** @param kind numpy's letter, or "bf" for bfloat16 */

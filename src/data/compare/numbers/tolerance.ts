@@ -151,15 +151,10 @@ class Judge implements NumberSink {
     if (difference / scale > column.noise && difference > limits.unit(a, b, precision))
       column.noise = difference / scale
     const allowed = isInteger ? 0 : this.#limitOf(column, a, b, precision)
-    if (!(difference <= allowed))
-      return this.#reject(
-        column,
-        [a, b],
-        allowed,
-        isInteger ? 0 : limitUnder(undefined, limits, a, b, precision),
-        locate,
-        precision
-      )
+    if (!(difference <= allowed)) {
+      const usual = isInteger ? 0 : limitUnder(undefined, limits, a, b, precision)
+      return this.#reject(column, [a, b], allowed, usual, locate, precision)
+    }
     // a residual is wrong by its whole size, which must not hide the other differences
     const floor = column.residual === undefined ? 0 : (closeness?.absolute ?? 0) / DEFAULT_TOLERANCE
     const size = difference / Math.max(scale, difference, floor)

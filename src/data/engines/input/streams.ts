@@ -1,4 +1,5 @@
 import { NightshiftError } from '../../../model/errors.ts'
+import type { SourceFile } from '../../../model/block.ts'
 
 export type Bytes = AsyncIterable<Uint8Array>
 
@@ -50,4 +51,10 @@ export async function peek(source: Bytes, length: number): Promise<Peeked> {
     }
   }
   return { head: Buffer.concat(pieces, Math.min(size, length)), data: data(), close }
+}
+
+export async function firstBytes(file: SourceFile, count: number): Promise<Buffer> {
+  const { head, close } = await peek(file.open({ start: 0, end: Math.min(count, file.size) }), count)
+  await close()
+  return head
 }

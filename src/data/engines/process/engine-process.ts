@@ -14,7 +14,7 @@ import type { FileRef } from '../../../model/files.ts'
 import type { ChunkRef } from '../../../model/pending-hash.ts'
 import { spawnCachedProgram } from '../../../util/program-files.ts'
 import { compressionOf } from '../input/compression.ts'
-import { peek } from '../input/streams.ts'
+import { firstBytes } from '../input/streams.ts'
 import type { Warn } from '../warnings.ts'
 import { EngineRpcChannel, type EngineRpcMessage, type Methods } from './rpc-channel.ts'
 
@@ -135,11 +135,7 @@ async function* readRanges(
 
 /** Finding the line ends of uncompressed text needs no process either. */
 async function hasCompressed(source: readonly SourceFile[]): Promise<boolean> {
-  for (const file of source) {
-    const { head, close } = await peek(file.open({ start: 0, end: Math.min(4, file.size) }), 4)
-    await close()
-    if (compressionOf(head) !== undefined) return true
-  }
+  for (const file of source) if (compressionOf(await firstBytes(file, 4)) !== undefined) return true
   return false
 }
 

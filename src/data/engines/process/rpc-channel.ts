@@ -1,15 +1,9 @@
-import { type ErrorCode, errorView, NightshiftError } from '../../../model/errors.ts'
+import { errorView, NightshiftError } from '../../../model/errors.ts'
 
 /** An RPC request or reply. */
 export type EngineRpcMessage =
   | { readonly call: number; readonly method: string; readonly args: readonly unknown[] }
-  | { readonly reply: number; readonly value?: unknown; readonly error?: ErrorView }
-
-interface ErrorView {
-  readonly code: ErrorCode
-  readonly message: string
-  readonly remedy: string
-}
+  | { readonly reply: number; readonly value?: unknown; readonly error?: ReturnType<typeof errorView> }
 
 /** RPC handlers. Each returns a value or a stream. */
 export type Methods = Readonly<Record<string, (...args: never[]) => Promise<unknown> | AsyncIterable<unknown>>>

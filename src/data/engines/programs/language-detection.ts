@@ -53,26 +53,17 @@ export class LanguageDetector {
 
   /** @param part directory of the installed part */
   static async open(part: URL): Promise<LanguageDetector> {
-    const [binary, encoder, decoder, settings] = await Promise.all(
-      [
-        'node_modules/onnxruntime-web/dist/ort-wasm-simd-threaded.wasm',
-        'model/onnx/encoder_model_quantized.onnx',
-        'model/onnx/decoder_model_merged_quantized.onnx',
-        'model/generation_config.json'
-      ].map(async file => await readFile(new URL(file, part)))
-    )
+    const read = async (file: string): Promise<Buffer> => await readFile(new URL(file, part))
     const runtime = (await import(
       new URL('node_modules/onnxruntime-web/dist/ort.wasm.bundle.min.mjs', part).href
     )) as Runtime
     runtime.env.wasm.numThreads = 1
-    runtime.env.wasm.wasmBinary = binary as Uint8Array
+    runtime.env.wasm.wasmBinary = await read('node_modules/onnxruntime-web/dist/ort-wasm-simd-threaded.wasm')
+    const settings = await read('model/generation_config.json')
     const { lang_to_id: languages } = JSON.parse(String(settings)) as { lang_to_id: Record<string, number> }
-    return new LanguageDetector(
-      runtime,
-      await runtime.InferenceSession.create(encoder as Uint8Array),
-      await runtime.InferenceSession.create(decoder as Uint8Array),
-      languages
-    )
+    const encoder = await runtime.InferenceSession.create(await read('model/onnx/encoder_model_quantized.onnx'))
+    const decoder = await runtime.InferenceSession.create(await read('model/onnx/decoder_model_merged_quantized.onnx'))
+    return new LanguageDetector(runtime, encoder, decoder, languages)
   }
 
   /** Detects the language of up to 30 s of audio. */
@@ -115,12 +106,8 @@ function logMelSpectrogram(samples: Float32Array): Float32Array {
         power[bin] = real * real + imaginary * imaginary
       }
     for (const [band, filter] of FILTERS.entries()) {
-      const value = Math.log10(
-        Math.max(
-          1e-10,
-          filter.reduce((sum, part, bin) => sum + part * (power[bin] as number), 0)
-        )
-      )
+      const energy = filter.reduce((sum, part, bin) => sum + part * (power[bin] as number), 0)
+      const value = Math.log10(Math.max(1e-10, energy))
       bands[band * FRAMES + frame] = value
       top = Math.max(top, value)
     }

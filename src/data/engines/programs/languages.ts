@@ -7,6 +7,7 @@ import { audioFormat, splitAudio } from './media/audio-cut.ts'
 import { ffmpeg, local, probe, probeAudio } from './media/ffmpeg.ts'
 import { cutsAtSilence, silences } from './media/silence.ts'
 import { cutSources, paramsOf, type ProgramFile, engineMain } from './program.ts'
+import { orUndefined } from '../../../util/fallible.ts'
 
 // Cuts recordings where another language begins.
 
@@ -16,7 +17,7 @@ const UNKNOWN = 'und'
 
 async function audioLanguage(): Promise<void> {
   const every = parseSeconds(paramsOf('PARTITIONER')['every'])
-  let detector: Promise<LanguageDetector> | undefined
+  let detector: LanguageDetector | undefined
   await cutSources(async (file, chunks) => {
     const languages: string[] = []
     for (const [number, track] of (await probeAudio(file)).audio.entries()) {
@@ -34,12 +35,8 @@ async function audioLanguage(): Promise<void> {
         await add(file, number, declared)
         continue
       }
-      const parts = await detectLanguages(
-        file,
-        number,
-        every,
-        await (detector ??= LanguageDetector.open(new URL('.', import.meta.url)))
-      )
+      detector ??= await LanguageDetector.open(new URL('.', import.meta.url))
+      const parts = await detectLanguages(file, number, every, detector)
       const dir = chunks.work('pieces')
       const cuts = parts.slice(1).map(({ start }) => start)
       const cut = await splitAudio(file, track, dir, cuts)
@@ -53,11 +50,8 @@ async function audioLanguage(): Promise<void> {
 
 /** Canonicalizes a language tag ("eng" to "en"). Invalid tags are unknown. */
 function canonicalLanguage(tag = UNKNOWN): string {
-  try {
-    return /^[a-z]{2,3}$/i.test(tag) ? (Intl.getCanonicalLocales(tag)[0] ?? UNKNOWN) : UNKNOWN
-  } catch {
-    return UNKNOWN
-  }
+  if (!/^[a-z]{2,3}$/i.test(tag)) return UNKNOWN
+  return orUndefined(() => Intl.getCanonicalLocales(tag)[0]) ?? UNKNOWN
 }
 
 interface Part {

@@ -118,7 +118,6 @@ export function cuts(): readonly CutFile[] | undefined {
   return path === undefined ? undefined : (JSON.parse(readFileSync(path, 'utf8')) as CutFile[])
 }
 
-/** Result files of one chunk. */
 export interface ChunkFiles {
   readonly chunk: number
   readonly files: readonly ProgramFile[]

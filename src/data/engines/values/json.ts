@@ -1,15 +1,11 @@
 // Takes JSON apart without converting its values, which would round numbers.
 
-import { endOfString } from '../../../util/json.ts'
+import { endOfString, tryParseJson } from '../../../util/json.ts'
 
 /** The content of a JSON string; any other value as written. */
 export function jsonText(value: string): string {
   if (!value.startsWith('"')) return value
-  try {
-    return value.includes('\\') ? (JSON.parse(value) as string) : value.slice(1, -1)
-  } catch {
-    return value
-  }
+  return value.includes('\\') ? ((tryParseJson(value) as string | undefined) ?? value) : value.slice(1, -1)
 }
 
 /** The members of an object, or the elements of an array with empty names, as written. It does not validate. */

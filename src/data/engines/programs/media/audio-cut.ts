@@ -98,17 +98,10 @@ export async function splitAudio(
 ): Promise<readonly (AudioSpan & { readonly path: string })[]> {
   await mkdir(dir, { recursive: true })
   const list = join(dir, 'list.csv')
+  const times = typeof at === 'number' ? [] : at.map(it => it.toFixed(3))
   await ffmpeg(file, [
     ...['-i', local(file.path), '-map', `0:${track.index}`, '-c', copyCodec(track), '-map_chapters', '-1'],
-    ...(typeof at === 'number'
-      ? ['-segment_time', String(at)]
-      : [
-          '-segment_times',
-          cutList(
-            file,
-            at.map(it => it.toFixed(3))
-          )
-        ]),
+    ...(typeof at === 'number' ? ['-segment_time', String(at)] : ['-segment_times', cutList(file, times)]),
     ...['-f', 'segment', '-segment_format', audioFormat(track).container, '-segment_list', list],
     // ffmpeg would state an encoder delay for each piece, and decoders would skip that much of it
     ...(track.codec_name === 'mp3' ? ['-segment_format_options', 'write_xing=0'] : []),
@@ -124,12 +117,8 @@ export async function splitAudio(
   }))
   if (typeof at !== 'number' || pieces.length < 2 || (pieces.at(-1)?.length ?? 0) >= Math.min(MIN_TAIL_SECONDS, at / 2))
     return pieces
-  return await splitAudio(
-    file,
-    track,
-    dir,
-    pieces.slice(2).map((_, i) => (i + 1) * at)
-  )
+  const withoutLastCut = pieces.slice(2).map((_, i) => (i + 1) * at)
+  return await splitAudio(file, track, dir, withoutLastCut)
 }
 
 /** Cuts at exact samples. Seeking in compressed audio is not exact, so the track is decoded once first. */

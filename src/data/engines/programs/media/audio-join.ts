@@ -80,16 +80,8 @@ async function warnOfPadding(output: ProgramFile, source: Source): Promise<void>
 
 async function countSamples(file: ProgramFile): Promise<number> {
   let count = 0
-  const args = [
-    ...inputs([file]),
-    '-map',
-    '0:a:0',
-    '-af',
-    'aformat=channel_layouts=mono,volumedetect',
-    '-f',
-    'null',
-    '-'
-  ]
+  const filter = 'aformat=channel_layouts=mono,volumedetect'
+  const args = [...inputs([file]), '-map', '0:a:0', '-af', filter, '-f', 'null', '-']
   await ffmpeg(file, args, line => (count += Number(/^\[Parsed_volumedetect.* n_samples: (\d+)/.exec(line)?.[1] ?? 0)))
   return count
 }

@@ -80,15 +80,12 @@ function explained(error: unknown, what: string): unknown {
 export async function probe(file: ProgramFile): Promise<Media> {
   const args = ['-v', 'error', '-show_streams', '-show_format', '-show_chapters', '-of', 'json', local(file.path)]
   try {
-    const {
-      streams = [],
-      chapters = [],
-      format
-    } = JSON.parse(await call('ffprobe', args)) as {
+    const probed = JSON.parse(await call('ffprobe', args)) as {
       streams?: Stream[]
       chapters?: Chapter[]
       format?: { duration?: string; start_time?: string; format_name?: string; tags?: MediaTags }
     }
+    const { streams = [], chapters = [], format } = probed
     checkByteOrder(file, streams)
     return {
       seconds: Number(format?.duration ?? 0),

@@ -47,15 +47,10 @@ const BROADCAST_FIELDS = {
 /** What a format holds only when asked to. */
 export function formatOptions({ path }: ProgramFile, { tags, chapters }: Media): readonly string[] {
   const extension = formatExtension(path)
-  if (extension === 'wav' && 'time_reference' in tags)
-    return [
-      '-write_bext',
-      '1',
-      ...tagOptions(
-        '-metadata',
-        Object.entries(BROADCAST_FIELDS).map(([field, tag]) => [field, tags[tag]])
-      )
-    ]
+  if (extension === 'wav' && 'time_reference' in tags) {
+    const fields = Object.entries(BROADCAST_FIELDS).map(([field, tag]) => [field, tags[tag]] as const)
+    return ['-write_bext', '1', ...tagOptions('-metadata', fields)]
+  }
   if (extension !== 'flac') return []
   const comments = chapters.slice(0, MAX_FLAC_CHAPTERS).flatMap((chapter, i) => {
     const name = `CHAPTER${String(i).padStart(3, '0')}`

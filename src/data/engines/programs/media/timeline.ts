@@ -1,4 +1,4 @@
-import type { PacketTiming } from './packets.ts'
+import type { PacketTiming, Scan } from './packets.ts'
 
 // Decides where a video is cut, and where its pieces go when they come back. Times are in seconds.
 
@@ -55,13 +55,7 @@ export function everyInterval(times: readonly number[], seconds: number): readon
   return times.filter((time, i) => interval(time) > interval(times[i - 1]))
 }
 
-interface Timed {
-  readonly index: number
-  readonly first: number
-  readonly last: number
-  readonly end: number
-  readonly count: number
-}
+type Timed = Pick<Scan, 'first' | 'last' | 'end' | 'count'> & { readonly index: number }
 
 /**
  * When the first frame of each piece is shown. A piece that kept its length returns to its time in the source; one

@@ -78,10 +78,8 @@ async function cutVideo(
     if (isExact && !wanted.every((time, i) => Math.abs((cuts[i]?.pts ?? Infinity) - time) <= TIME_EPSILON)) {
       const { offset } = video
       video = await encode(video, join(dir, 'keyed'), wanted, 'not every cut falls on a key frame')
-      cuts = nearestAfter(
-        closedKeyFrames(video.packets),
-        wanted.map(time => time + offset - video.offset - TIME_EPSILON)
-      )
+      const shifted = wanted.map(time => time + offset - video.offset - TIME_EPSILON)
+      cuts = nearestAfter(closedKeyFrames(video.packets), shifted)
     } else if (2 * (cuts.length + 1) <= wanted.length)
       warn(
         `${file.name} has few key frames that start a closed GOP, and gives ${cuts.length + 1} of ` +

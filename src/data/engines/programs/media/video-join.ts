@@ -87,8 +87,6 @@ async function uniformPieces({ pieces: files, scratch }: Group): Promise<readonl
     const outputs = batch.flatMap((piece, i) => ['-map', String(i), ...copy, local(target(piece))])
     await ffmpeg({ name: 'the results' }, [...inputs(batch), ...outputs])
   }
-  return await scan(
-    pieces.map(piece => ({ ...piece, path: target(piece) })),
-    'V:0'
-  )
+  const copies = pieces.map(piece => ({ ...piece, path: target(piece) }))
+  return await scan(copies, 'V:0')
 }

@@ -81,11 +81,8 @@ export async function writeMosaicImage(group: Group, pages: readonly TiffPage[],
 
   // libvips streams from a file, so the image may be larger than memory
   const whole = join(group.scratch, 'whole.tif')
-  await writeTiff(
-    whole,
-    pages.map(({ tags: _, ...page }) => page),
-    { compress: false }
-  )
+  const untagged = pages.map(({ tags: _, ...page }) => page)
+  await writeTiff(whole, untagged, { compress: false })
   const image = sharp(whole, { limitInputPixels: false, pages: pages.length })
   if (encoder.holds(format)) image.pipelineColourspace(spaceOf(format)).toColourspace(spaceOf(format)).keepIccProfile()
   // JPEG states its resolution only if there is EXIF

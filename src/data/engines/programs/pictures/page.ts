@@ -8,6 +8,7 @@ import { convert, pixelBytes, type PixelFormat, SAMPLES, type Size } from './pix
 import { INTERPRETATION, isLayoutTag } from './tags.ts'
 import { TiffLayout } from './tiff-layout.ts'
 import { numbersOf, readTags, type Resolution, TAG, type TiffPage, writeTiff } from './tiff.ts'
+import { withRandomAccess } from '../read-at.ts'
 
 /** Images are read in strips, so this bounds time, not memory. */
 const MAX_PIXELS = 10_000_000_000
@@ -145,14 +146,10 @@ export class Page {
       const bytes = pixelBytes(stored)
       const pixels = Buffer.alloc(width * height * bytes)
       const fd = openSync(path, 'r')
-      for (let y = 0; y < height; y++)
-        readSync(
-          fd,
-          pixels,
-          y * width * bytes,
-          width * bytes,
-          VIPS_HEADER.bytes + ((top + y) * this.size.width + left) * bytes
-        )
+      for (let y = 0; y < height; y++) {
+        const position = VIPS_HEADER.bytes + ((top + y) * this.size.width + left) * bytes
+        readSync(fd, pixels, y * width * bytes, width * bytes, position)
+      }
       closeSync(fd)
       return convert(pixels, stored, this.format)
     }
@@ -161,12 +158,8 @@ export class Page {
   /** The `density` of sharp is rounded, and only horizontal. */
   async resolution(scratch: string): Promise<Resolution> {
     const path = join(scratch, 'corner.v')
-    const corner = sharp(this.#header.input, options(this.#header.number)).extract({
-      left: 0,
-      top: 0,
-      width: 1,
-      height: 1
-    })
+    const { input, number } = this.#header
+    const corner = sharp(input, options(number)).extract({ left: 0, top: 0, width: 1, height: 1 })
     await reading(this, async () => await corner.toColourspace(this.metadata.space).toFile(path))
     const header = headOf(path, VIPS_HEADER.bytes)
     const [x, y] = [header.readFloatLE(VIPS_HEADER.xres), header.readFloatLE(VIPS_HEADER.yres)]
@@ -183,11 +176,7 @@ async function headerOf(path: string, number: number): Promise<Header> {
 }
 
 export function headOf(path: string, bytes: number): Buffer {
-  const head = Buffer.alloc(bytes)
-  const fd = openSync(path, 'r')
-  readSync(fd, head)
-  closeSync(fd)
-  return head
+  return withRandomAccess(path, read => read(0, bytes))
 }
 
 const readLayouts = (path: string): TiffLayout[] => readTags(path, isLayoutTag).map(({ tags }) => new TiffLayout(tags))

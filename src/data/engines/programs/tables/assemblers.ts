@@ -41,20 +41,14 @@ const columnList = ({ columns }: Table): string => columns.map(({ sql }) => sql)
 export async function sorted(): Promise<void> {
   const { by } = paramsOf('ASSEMBLER') as { by: string | string[] }
   const terms = [by].flat().map(term => /^(.*?)(?:\s+(asc|desc))?$/i.exec(term.trim()) ?? [])
-  await assemble(
-    { columns: terms.map(([, column = '']) => column), memoryMB: DUCKDB_MEMORY_MB.sort },
-    async session => {
-      const keys: SortKey[] = []
-      for (const [, column = '', direction] of terms)
-        keys.push({ field: await session.field(column), isDescending: direction?.toLowerCase() === 'desc' })
-      const { table } = session
-      return await sortedRows(
-        session,
-        { columns: columnList(table), from: numbered(table), ties: ['nightshift_row'] },
-        keys
-      )
-    }
-  )
+  const columns = terms.map(([, column = '']) => column)
+  await assemble({ columns, memoryMB: DUCKDB_MEMORY_MB.sort }, async session => {
+    const keys: SortKey[] = []
+    for (const [, column = '', direction] of terms)
+      keys.push({ field: await session.field(column), isDescending: direction?.toLowerCase() === 'desc' })
+    const rows = { columns: columnList(session.table), from: numbered(session.table), ties: ['nightshift_row'] }
+    return await sortedRows(session, rows, keys)
+  })
 }
 
 const SAMPLE_ROWS = 50_000

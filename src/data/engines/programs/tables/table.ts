@@ -76,14 +76,10 @@ export function copyOptions({ format, columns, delimiter = ',' }: Omit<Table, 'f
   // without quoting, every line comes out as it went in
   if (format !== 'csv') return `format csv, header false, quote '', escape '', delimiter ${sqlText(JSON_DELIMITER)}`
   if (!header) return `format csv, header false, delimiter ${sqlText(delimiter)}`
-  const names = sqlText(
-    `${joinFields(
-      columns.map(({ name }) => name),
-      delimiter
-    )}\n`
-  )
+  const names = columns.map(({ name }) => name)
+  const prefix = sqlText(`${joinFields(names, delimiter)}\n`)
   const heading = columns.every(({ name, sql }) => sql === sqlName(name))
     ? 'header'
-    : `header false, prefix ${names}, suffix e'\\n'`
+    : `header false, prefix ${prefix}, suffix e'\\n'`
   return `format csv, ${heading}, delimiter ${sqlText(delimiter)}`
 }

@@ -131,6 +131,7 @@ export async function directoryTypes(db: Duckdb, files: readonly ProgramFile[]):
 /** Adds the columns that directories such as year=2026 stand for. A stored column of the same name wins. */
 async function addDirectoryColumns(db: Duckdb, run: Run, types: DirectoryTypes, union: ColumnUnion): Promise<void> {
   const { columns } = run.files[0]
+  const names = columns.map(column => column.name)
   for (const [name, type] of types) {
     const entries = run.files.flatMap(file => {
       const value = directoryColumns(file.name).get(name)
@@ -138,13 +139,7 @@ async function addDirectoryColumns(db: Duckdb, run: Run, types: DirectoryTypes, 
     })
     if (entries.length === 0) continue
     const text = `(map {${entries.join(', ')}})[${FILE_COLUMN}]`
-    const stored =
-      columns[
-        findColumn(
-          columns.map(column => column.name),
-          name
-        )
-      ]
+    const stored = columns[findColumn(names, name)]
     if (stored === undefined) {
       run.columns.set(union.add([name])[0] ?? 0, { name, value: `${text}::${type}`, type })
       continue

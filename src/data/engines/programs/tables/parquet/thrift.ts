@@ -14,12 +14,7 @@ type Value = bigint | Buffer | List | Struct | undefined
 
 /** Fields by their ids. */
 export class Struct {
-  readonly #fields: Map<number, { readonly type: number; readonly value: Value }>
-
-  /** @param original a struct to copy; nested values are shared */
-  constructor(original?: Struct) {
-    this.#fields = new Map(original === undefined ? [] : original.#fields)
-  }
+  readonly #fields = new Map<number, { readonly type: number; readonly value: Value }>()
 
   get ids(): readonly number[] {
     return [...this.#fields.keys()].sort((a, b) => a - b)
