@@ -77,7 +77,7 @@ export function KeyList({ userId }: { userId: string }) {
                 { title: 'Key', show: key => key.name },
                 { title: 'Created', isExtra: true, show: ({ issuedAt }) => since(issuedAt) },
                 { title: 'Expires', show: ({ expiresAt }) => (expiresAt === null ? 'never' : moment(expiresAt)) },
-                actionColumn(
+                actionColumn<KeyView>(
                   'Revoke',
                   key => `the key ${key.name}`,
                   key => act('POST', `/v1/auth/api_keys/${key.id}/revoke`, `The key ${key.name} was revoked`)
@@ -167,7 +167,7 @@ function Secrets() {
               columns={[
                 { title: 'Name', show: ({ id }) => id },
                 { title: 'Type', show: ({ secretType }) => secretType },
-                actionColumn(
+                actionColumn<SecretView>(
                   'Delete',
                   ({ id }) => id,
                   ({ id, secretType }) => act('DELETE', `/v1/auth/secrets/${secretType}/${id}`, `${id} was deleted`)

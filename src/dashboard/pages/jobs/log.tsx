@@ -14,7 +14,6 @@ import { taskNoun } from './profile.ts'
 /** Only the newest lines are shown; the download is complete. */
 const MAX_LINES = 2000
 
-/** The live log of a job or chunk. */
 export function LogViewer({ job, chunk }: { job: ListedJob; chunk?: number }) {
   const [log, setLog] = useState<readonly LogLine[]>([])
   const [error, setError] = useState<unknown>()
