@@ -57,7 +57,6 @@ export interface ClusterOptions extends ClusterSize {
   readonly dir: string
   /** the nodes exit with this process */
   readonly owned: boolean
-  /** aborts startup */
   readonly signal?: AbortSignal
 }
 
@@ -272,7 +271,6 @@ function behaviourOf(index: number, { workers, liars, slow }: ClusterSize): Beha
   return index >= workers - liars - slow ? 'slow' : 'honest'
 }
 
-/** In-process faults by behaviour. */
 const FAULTS: Partial<Record<BehaviourName, WorkerFaults>> = {
   liar: { lie: true },
   'on-off': { onOff: 5 },

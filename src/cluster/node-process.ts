@@ -1,10 +1,9 @@
-import { execFile, spawn } from 'node:child_process'
+import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { closeSync, openSync } from 'node:fs'
 import { mkdir, readFile, stat } from 'node:fs/promises'
 import { dirname, isAbsolute } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
-import { promisify } from 'node:util'
 import { ApiClient } from '../sdk/client/api-client.ts'
 import { type Endpoint, readEndpoint } from '../api/endpoint.ts'
 import { processesOf, processCmdline } from '../runtime/processes.ts'
@@ -14,8 +13,8 @@ import { requireDatabaseSpace } from '../fs/disk-reserve.ts'
 import { builtProgram } from '../util/program-files.ts'
 import { logOf } from '../node/log-rotation.ts'
 import { orUndefined } from '../util/fallible.ts'
+import { runFile } from '../util/run-file.ts'
 
-/** A node that runs in a process of its own. */
 export interface NodeProcess {
   readonly pid: number
   readonly peerId: string
@@ -122,7 +121,7 @@ export async function nodeIsRunning(node: Pick<NodeProcess, 'pid' | 'dataDir'>):
 /** A process's arguments, used to detect pid reuse. */
 async function argvOf(pid: number): Promise<{ readonly includes: (word: string) => boolean }> {
   if (process.platform === 'linux') return await processCmdline(pid)
-  const list = promisify(execFile)('ps', ['-ww', '-o', 'args=', '-p', String(pid)])
+  const list = runFile('ps', ['-ww', '-o', 'args=', '-p', String(pid)])
   return (await list.catch(() => undefined))?.stdout ?? ''
 }
 

@@ -22,7 +22,6 @@ export interface ThrowAwayCluster {
   readonly close: (isIdle?: boolean) => Promise<void>
 }
 
-/** Shutdown grace period. */
 const GRACE_MS = 500
 
 /** One worker with several slots, in the coordinator's process: the fastest start. */

@@ -29,7 +29,6 @@ import { SelfTests } from './self-tests.ts'
 import { systemClock, systemRandom } from './system-services.ts'
 import { NodeCalendar } from './node-calendar.ts'
 
-/** Log messages for the startup stages. */
 export const STARTUP_STAGES = {
   store: 'database and mirror agree',
   ledger: 'ledger and jobs are read',

@@ -9,7 +9,6 @@ type NetworkOptions = Pick<
   'dataDir' | 'listen' | 'peers' | 'mdns' | 'profile' | 'log' | 'onConnection'
 >
 
-/** Options common to coordinators and workers. */
 export interface CommonNodeOptions extends NetworkOptions {
   readonly reach?: ReachOptions
   /** the owner's other nodes on this machine; default: none */

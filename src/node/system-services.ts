@@ -51,5 +51,4 @@ export function steadyClock({ date, elapsed, uptime }: TimeSources): SteadyClock
 
 export const systemClock = steadyClock({ date: () => Date.now(), elapsed: () => performance.now(), uptime: uptimeMs })
 
-/** The operating system's randomness. */
 export const systemRandom: Random = { bytes: randomBytes, fraction: randomFraction }

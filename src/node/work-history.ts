@@ -29,7 +29,6 @@ const JobOfWorkSchema = Type.Object({
 })
 const HistorySchema = Type.Array(JobOfWorkSchema)
 
-/** What a worker has run of one job. */
 export type JobOfWork = Static<typeof JobOfWorkSchema>
 
 /** The latest jobs that ran on this machine, for its owner. */

@@ -16,7 +16,8 @@ import { clampToHardware, ownNumericClass } from './machine-watch.ts'
 import { type LoadedSettings, readOwnerSettings } from './owner-watch.ts'
 import type { NodeStart } from './resource-stack.ts'
 import { NOTHING_OFFERED } from './worker-offer.ts'
-import { isolationFor, wantedResources, type WorkerOptions } from './worker-options.ts'
+import { isolationFor, type WorkerOptions } from './worker-options.ts'
+import { pick } from '../util/pick.ts'
 
 /** Mirror snapshot threshold, kept low because a worker has little state and a small disk quota. */
 const SNAPSHOT_BYTES = 4 * 1024 * 1024
@@ -69,7 +70,7 @@ async function configFor(
   hardware: Hardware,
   isolation: RunnerIsolation | undefined
 ): Promise<WorkerConfig> {
-  const { cores, memoryMiB } = clampToHardware(wantedResources(options), hardware)
+  const { cores, memoryMiB } = clampToHardware(pick(options, ['cores', 'memoryMiB']), hardware)
   if (cores < (options.cores ?? 0) || memoryMiB < (options.memoryMiB ?? 0))
     options.log.warn({ cores, memoryMiB }, 'the configured limits exceed this machine: offering what it has')
   // a joined or lent machine has a slot for each core, and its owner's CPU limit decides how many are used

@@ -63,11 +63,6 @@ export interface WorkerHook extends TaskHook {
   readonly onTurn?: TurnHook
 }
 
-/** The cores and memory that the owner has chosen to offer, if any. */
-export function wantedResources({ cores, memoryMiB }: WorkerOptions): { cores?: number; memoryMiB?: number } {
-  return { ...(cores === undefined ? {} : { cores }), ...(memoryMiB === undefined ? {} : { memoryMiB }) }
-}
-
 /**
  * Selects the isolation for non-container apps; undefined if they must not run. An unsandboxed app has the user's full
  * privileges, so it needs the owner's opt-in and must come from the owner or a private network.

@@ -9,8 +9,8 @@ import type { EventLoop } from './event-loop.ts'
 import { MachineWatch, ToolsWatch } from './machine-watch.ts'
 import { OwnerWatch } from './owner-watch.ts'
 import type { WorkerData } from './worker-data.ts'
-import { wantedResources } from './worker-options.ts'
 import type { WorkerPlatforms } from './worker-platforms.ts'
+import { pick } from '../util/pick.ts'
 
 const TICK_MS = 250
 /**
@@ -65,7 +65,7 @@ async function watchMachine({ options, opened, hardware }: WorkerData, watched: 
   const watch = await MachineWatch.start({
     dataDir,
     hardware,
-    wanted: wantedResources(options),
+    wanted: pick(options, ['cores', 'memoryMiB']),
     skipBenchmark: options.skipBenchmark,
     log,
     bandwidth: () => meter.bytesPerSecond,

@@ -8,6 +8,7 @@ import { forwardToPeer } from './client/peer-sockets.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { cacheDirectory } from '../util/paths.ts'
 import { replaceFile } from '../fs/replace-file.ts'
+import { succeeds } from '../util/fallible.ts'
 
 /**
  * Returns a sign-in URL for the dashboard of a local node, or of the one the user has logged in to. If that one is
@@ -45,10 +46,7 @@ export async function openInBrowser(url: string): Promise<boolean> {
   )
   const [command = 'xdg-open', ...args] = OPENERS[process.platform] ?? ['xdg-open']
   const child = spawn(command, [...args, pathToFileURL(file).href], { stdio: 'ignore', detached: true })
-  const isStarted = await once(child, 'spawn').then(
-    () => true,
-    () => false
-  )
+  const isStarted = await succeeds(once(child, 'spawn'))
   child.unref()
   return isStarted
 }

@@ -98,7 +98,6 @@ export function imageTools(frontend: Frontend) {
   return { pullImage, makeImage, bringImage, provideImage }
 }
 
-/** Whether the coordinator has an image of this name. */
 export async function holdsImage(client: ApiClient, name: string): Promise<boolean> {
   const full = formatReference(parseReference(name))
   const { images } = await client.get<{ images: readonly { name: string }[] }>('/v1/dev/images')

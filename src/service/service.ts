@@ -120,24 +120,18 @@ export async function openService(
   coordinator: CoordinatorAccess,
   commands: JobSource
 ): Promise<Omit<Service, 'problems' | 'pools' | 'takeSnapshot'>> {
-  const people = await UserRegistry.open({ store: parts.records, urgentStore: store, key: parts.key, clock, random })
+  const { key, uploads, places, connections, records } = parts
+  const context = { store: records, key, clock, random }
+  const people = await UserRegistry.open({ ...context, urgentStore: store })
   const joinCodes = new JoinCodes({
-    key: parts.key,
+    key,
     clock,
     coordinator,
     machineName: () => coordinator.workers().find(({ peer }) => peer === colocatedWorker)?.name,
     ...(networkKey === undefined ? {} : { networkKey })
   })
   const sessions = await Sessions.open({ store, clock, random })
-  const { key, uploads, places, connections, records } = parts
-  const joinTokens = await JoinTokens.open({
-    store,
-    key,
-    clock,
-    random,
-    codes: joinCodes,
-    workers: coordinator.ephemeral
-  })
+  const joinTokens = await JoinTokens.open({ ...context, store, codes: joinCodes, workers: coordinator.ephemeral })
   const invitations = await Invitations.open({ store, clock, random, people, coordinator, joinCodes, certificate })
   const templates = new Templates(records, clock, places)
   const { jobs, blocks, ledger } = coordinator
@@ -145,8 +139,7 @@ export async function openService(
   const catalog: Catalog = new Catalog(records, clock, blocks, rights)
   const jobList = new JobList(jobs, commands)
   const orders = await Orders.open({
-    store: records,
-    key,
+    ...context,
     people,
     jobs,
     list: jobList,
@@ -154,23 +147,11 @@ export async function openService(
     catalog,
     rights,
     uploads,
-    places,
-    clock,
-    random
+    places
   })
   const coupons = new Coupons(store, clock, random, ledger)
   const isAdmin = (id: string): boolean => people.isAdmin(id)
-  const webhooks = await Webhooks.open({
-    store: records,
-    key,
-    clock,
-    random,
-    jobs,
-    list: jobList,
-    isAdmin,
-    connections,
-    log
-  })
+  const webhooks = await Webhooks.open({ ...context, jobs, list: jobList, isAdmin, connections, log })
   return {
     ...parts,
     coordinator,

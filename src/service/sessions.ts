@@ -4,12 +4,9 @@ import { LIMITS } from '../model/limits.ts'
 import type { Clock, Random, Store } from '../model/services.ts'
 import { SESSIONS } from './tables.ts'
 import type { Session } from './records.ts'
+import { pick } from '../util/pick.ts'
 
-interface Link {
-  readonly userId: string
-  readonly keyId?: string
-  readonly endsAt: number
-}
+type Link = Pick<Session, 'userId' | 'keyId' | 'endsAt'>
 
 type Principal = Pick<Session, 'userId' | 'keyId'>
 
@@ -51,7 +48,6 @@ export class Sessions {
     return sessions
   }
 
-  /** Creates the code of a sign-in link. */
   link(principal: Principal): { readonly code: string; readonly endsAt: number } {
     const code = this.#secret()
     const endsAt = this.#context.clock.now() + LINK_MS
@@ -85,8 +81,7 @@ export class Sessions {
       throw new NightshiftError('NS_E_UNAUTHORIZED', 'this link was opened before, or is older than ten minutes', {
         remedy: 'make a new one with "nightshift open"'
       })
-    const { userId, keyId } = link
-    return await this.begin({ userId, ...(keyId === undefined ? {} : { keyId }) }, isSecure)
+    return await this.begin(pick(link, ['userId', 'keyId']), isSecure)
   }
 
   /**

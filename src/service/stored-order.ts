@@ -6,6 +6,7 @@ import { NightshiftError } from '../model/errors.ts'
 import type { FileRef } from '../model/files.ts'
 import { type EngineChoice, type JobView, type Submission, SubmissionSchema } from '../model/job.ts'
 import { describeErrors } from '../util/schema-errors.ts'
+import { pick } from '../util/pick.ts'
 
 export type Params = Readonly<Record<string, unknown>>
 
@@ -71,7 +72,7 @@ export function mergeOrderParams(
 
 /** Synthesizes an order for a job submitted without one. */
 export function orderOf(id: string, { user, createdAt, spec }: ReturnType<JobAccess['submitted']>): Order {
-  const { name, description, app, partitioner, assembler, params, dataSource, dataDestination, config } = spec
+  const { name, description, app, partitioner, assembler, params, config } = spec
   const tagOf = ({ manifest }: Block): string => `${manifest.name}@${manifest.version}`
   const nameOf = (engine: EngineChoice): string => ('builtin' in engine ? engine.builtin : tagOf(engine.block))
   return {
@@ -85,14 +86,12 @@ export function orderOf(id: string, { user, createdAt, spec }: ReturnType<JobAcc
     partitioner: nameOf(partitioner),
     assembler: nameOf(assembler),
     params,
-    ...(dataSource === undefined ? {} : { dataSource }),
-    ...(dataDestination === undefined ? {} : { dataDestination }),
+    ...pick(spec, ['dataSource', 'dataDestination']),
     config,
     isStarted: true
   }
 }
 
-/** A command job as an order, for the job list. */
 export function orderOfCommands({ id, user, createdAt, name, app, partitioner, assembler, priority }: JobView): Order {
   const pipeline = {
     app,

@@ -35,7 +35,7 @@ export class Uploads {
    * @throws NS_E_USAGE for any other offset
    */
   async write(jobId: string, from: number, data: AsyncIterable<Uint8Array>, signal: AbortSignal): Promise<number> {
-    const file = await this.#withLock(jobId, async () => await this.#open(jobId, from))
+    const file = await this.#locks.run(jobId, async () => await this.#open(jobId, from))
     let end = from
     const reserve = this.#reserve
     const counted = async function* (): AsyncGenerator<Uint8Array> {
@@ -61,10 +61,6 @@ export class Uploads {
     return await open(this.#file(jobId), from === 0 ? 'w' : 'a', 0o600)
   }
 
-  async #withLock<T>(jobId: string, work: () => Promise<T>): Promise<T> {
-    return await this.#locks.run(jobId, work)
-  }
-
   /** Exposes the upload as a read-only data source. */
   store(jobId: string, name: string): RemoteStore {
     return {
@@ -81,7 +77,7 @@ export class Uploads {
   }
 
   async remove(jobId: string): Promise<void> {
-    await this.#withLock(jobId, async () => await removeFile(this.#file(jobId)))
+    await this.#locks.run(jobId, async () => await removeFile(this.#file(jobId)))
   }
 
   /** Removes the files of jobs that need none any more. */

@@ -227,7 +227,6 @@ export class UserRegistry {
     throw unauthorized('the request carries no valid access token or API key')
   }
 
-  /** Revokes an access token. */
   async signOut(token: string): Promise<void> {
     const found = await this.#tokenOf(token)
     if (found === undefined) return

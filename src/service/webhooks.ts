@@ -24,6 +24,12 @@ const RESPONSE_TIMEOUT_MS = 15_000
 /** A delivery is dropped after failing for this long. */
 const MAX_DELIVERY_AGE_MS = 3 * 86_400_000
 const RETRY = { firstMs: 5_000, maxMs: 6 * 3_600_000 }
+const STATE_EVENTS: Partial<Record<JobState, WebhookEvent>> = {
+  STALLED: 'job.stalled',
+  COMPLETED: 'job.completed',
+  FAILED: 'job.failed',
+  CANCELLED: 'job.aborted'
+}
 
 interface WebhooksContext {
   readonly store: Store
@@ -176,7 +182,7 @@ export class Webhooks {
     const { user, createdAt, state, reason } = summary
     // A job that waits for its turn has no news, unless an earlier one has failed.
     if (reason?.code === 'PREDECESSOR_PENDING') return
-    const event = eventOf(reason?.code === 'PREDECESSOR_FAILED' ? 'STALLED' : state)
+    const event = STATE_EVENTS[reason?.code === 'PREDECESSOR_FAILED' ? 'STALLED' : state] ?? 'job.running'
     const lastEvent = this.#lastEvents.get(id)
     const hooks = [...this.#hooks.values()].filter(hook => hook.userId === user)
     if (event === lastEvent || hooks.length === 0) return
@@ -343,21 +349,6 @@ const isOfProblems = (event: WebhookEvent): boolean => event.startsWith('problem
 
 const hasCapacity = (waiting: readonly Delivery[]): boolean =>
   waiting.length < MAX_WAITING && waiting.reduce((chars, { body }) => chars + body.length, 0) < MAX_WAITING_CHARS
-
-function eventOf(state: JobState | undefined): WebhookEvent {
-  switch (state) {
-    case 'STALLED':
-      return 'job.stalled'
-    case 'COMPLETED':
-      return 'job.completed'
-    case 'FAILED':
-      return 'job.failed'
-    case 'CANCELLED':
-      return 'job.aborted'
-    default:
-      return 'job.running'
-  }
-}
 
 const dataOf = ({ id, name, state, app, chunks, cost, createdAt, endedAt, reason, error }: JobView): object => ({
   jobId: id,

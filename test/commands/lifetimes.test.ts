@@ -11,7 +11,7 @@ function twoCommands(parallel?: number) {
   const join = (now: number, freeUntil: number) => {
     const name = `until-${freeUntil}`
     const machine = scheduler.join(name, { name, slots: 1, memoryMiB: 1024, isSuspended: false, freeUntil }, now)
-    scheduler.ready(machine, 0, { isLocal: false })
+    scheduler.adoption.ready(machine, 0, { isLocal: false })
     scheduler.plan(now, true)
     return machine
   }
@@ -32,7 +32,7 @@ it('retries a command that was cut off only with more time, and runs the others 
   const { scheduler, join } = twoCommands()
   const first = join(0, 100_000)
   first.recordCutOff(1, 100_000)
-  scheduler.leave(first, 100_000)
+  scheduler.adoption.leave(first, 100_000)
   const second = join(100_000, 200_000)
   expect([...second.assigned.keys()]).toEqual([2])
   scheduler.result(second, { ...SUCCESS, seq: 2, startedAt: 0, wallMs: 1000 }, 1000)
@@ -47,7 +47,7 @@ it('oversubscribes only permanent workers, and asks pools for the rest', () => {
   scheduler.submit(Array.from({ length: 300 }, (_, i) => ({ seq: i + 1, argv: ['true'] })))
   const startedOn = (name: string, isEphemeral: boolean): number => {
     const machine = scheduler.join(name, { name, slots: 8, memoryMiB: 1024, isSuspended: false, isEphemeral }, 0)
-    scheduler.ready(machine, 0, { isLocal: false })
+    scheduler.adoption.ready(machine, 0, { isLocal: false })
     scheduler.plan(0, true)
     return machine.assigned.size
   }

@@ -13,7 +13,7 @@ function startJob(spec: Partial<CommandJobSpec> = {}, asksPermits = true) {
   const join = (name: string): JobMachine => {
     const machine = scheduler.join(name, { name, slots: 2, memoryMiB: 1024, isSuspended: false, asksPermits }, 0)
     const holdings = { commands: [], slots: [], revoked: [], isIntact: false }
-    scheduler.ready(machine, 0, { isLocal: name === 'laptop', holdings })
+    scheduler.adoption.ready(machine, 0, { isLocal: name === 'laptop', holdings })
     return machine
   }
   const plan = (now = 0): string[] =>
@@ -41,7 +41,7 @@ it.each([
 ])('waits longer for an unreachable command that has connected, with a limit of %s', (maxOutsideRuns, outcome) => {
   const { scheduler, desktop, plan, ask } = startJob({ maxOutsideRuns })
   expect(ask(1, { kind: 'outside' })).toEqual(['permit 1'])
-  scheduler.leave(desktop, 1000)
+  scheduler.adoption.leave(desktop, 1000)
   expect([plan(100_000), plan(200_000)]).toEqual([['run 2 on laptop'], [outcome]])
 })
 

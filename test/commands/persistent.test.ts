@@ -62,12 +62,12 @@ it('keeps exactly the complete replies, however the stream is split or cut off',
 it.each([true, false])("waits a while for a worker on the caller's machine (it comes: %s)", comes => {
   const scheduler = new CommandScheduler(SPEC)
   const remote = scheduler.join('remote', OFFER, 0)
-  scheduler.ready(remote, 0, { isLocal: false })
+  scheduler.adoption.ready(remote, 0, { isLocal: false })
   scheduler.submit([{ seq: 1, argv: [] }])
   scheduler.plan(0, true)
   scheduler.result(remote, resultOfFailure(1, 'desktop', needsCallerFailure('wrote'), 0), 1)
   expect(scheduler.plan(10_000, true)).toEqual([])
-  if (comes) scheduler.ready(scheduler.join('local', OFFER, 0), 0, { isLocal: true })
+  if (comes) scheduler.adoption.ready(scheduler.join('local', OFFER, 0), 0, { isLocal: true })
   expect(scheduler.plan(20_000, true).at(-1)).toMatchObject(
     comes ? { machine: { peer: 'local' }, message: { type: 'run' } } : { kind: 'deliver' }
   )

@@ -19,7 +19,7 @@ function simulate(
   let now = 0
   const join = (name: string): JobMachine => {
     const machine = scheduler.join(name, { ...OFFER, name }, now)
-    scheduler.ready(machine, now, { isLocal: name === 'local' })
+    scheduler.adoption.ready(machine, now, { isLocal: name === 'local' })
     workers.set(machine, { queue: [], running: new Map() })
     return machine
   }
@@ -72,7 +72,7 @@ function simulate(
     busySlots: () => [...workers.values()].flatMap(({ running }) => [...running.keys()]),
     pause: (machine: JobMachine, isSuspended: boolean) =>
       (machine.offer = { ...machine.offer, isSuspended, slots: isSuspended ? 0 : 2 }),
-    leave: (machine: JobMachine) => workers.delete(machine) && scheduler.leave(machine, now),
+    leave: (machine: JobMachine) => workers.delete(machine) && scheduler.adoption.leave(machine, now),
     finish: (): number => {
       for (let steps = 0; scheduler.unfinished > 0 && steps < 10_000; steps++) step()
       deliver()

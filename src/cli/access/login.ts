@@ -15,7 +15,6 @@ import { repeatable, type Run, withOutput } from '../options.ts'
 import { type CommandOptions, printResult, say } from '../output.ts'
 import { promptLine } from '../prompt.ts'
 
-/** Default port of the coordinator API. */
 const DEFAULT_PORT = 4800
 
 export function define(command: Command, run: Run): void {

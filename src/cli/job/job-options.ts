@@ -6,7 +6,6 @@ import { pick } from '../../util/pick.ts'
 import { COMPARISON_OPTIONS, withComparisonOptions } from './comparison-options.ts'
 import { addSettings, settingOption } from './setting-options.ts'
 
-/** Adds the options of `JobOptions`. */
 export function withJobOptions(command: Command): Command {
   command
     .option('--app <dir|tag>', 'app to run')

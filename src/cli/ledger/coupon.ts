@@ -14,7 +14,6 @@ import { type CommandOptions, printResult, printRows } from '../output.ts'
 import { timeText } from '../../util/format.ts'
 import { TERMINAL } from '../terminal.ts'
 
-/** Defines `wallet coupon` and `wallet rate`. */
 export function defineCoupons(wallet: Command, run: Run): void {
   const group = wallet.command('coupon').description('create and redeem ByteChip coupons')
   const command = coordinatorCommands(group)

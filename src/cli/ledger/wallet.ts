@@ -25,7 +25,7 @@ import {
 } from '../output.ts'
 import { exactTime, roundedAmount } from '../../util/format.ts'
 import { DAY_MS } from '../../model/units.ts'
-import { ignoreCode } from '../../sdk/client/api-client.ts'
+import { ignoreCodes } from '../../util/fallible.ts'
 
 export function define(wallet: Command, run: Run): void {
   const command = coordinatorCommands(wallet)
@@ -92,7 +92,7 @@ const EXACT: Intl.NumberFormatOptions = { maximumFractionDigits: 9, useGrouping:
 /** Administrators see all accounts, others their own. Exits with 4 if the ledger does not balance. */
 async function printAccounts(command: CommandOptions, client: Nightshift): Promise<number> {
   type Accounts = { accounts: ReturnType<LedgerAccess['accounts']>; ledger: ReturnType<LedgerAccess['check']> }
-  const wallet = await client.get<Accounts>('/v1/wallet/accounts').catch(ignoreCode('NS_E_FORBIDDEN'))
+  const wallet = await client.get<Accounts>('/v1/wallet/accounts').catch(ignoreCodes('NS_E_FORBIDDEN'))
   if (wallet === undefined) {
     const own = await client.wallet.balance()
     const where = client.isElsewhere ? ` at ${client.label}` : ''

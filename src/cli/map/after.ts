@@ -31,7 +31,6 @@ const DESCRIPTOR = /^\/(dev|proc\/self)\/fd\//
 interface DeferredJob extends Pick<PredecessorReport, 'after' | 'pending'> {
   readonly words: MapWords
   readonly settings: MapSettings
-  /** the value of `--jobs` */
   readonly jobs: number | undefined
   readonly umask: number
 }

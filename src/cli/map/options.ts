@@ -4,7 +4,6 @@ import { NightshiftError } from '../../model/errors.ts'
 import { numberIn, repeatable, integerInRange } from '../options.ts'
 import { byteChips } from '../job/setting-options.ts'
 import type { CommandOptions } from '../output.ts'
-import type { Halt } from '../../commands/client/types.ts'
 import {
   type JobCount,
   nonEmpty,
@@ -22,23 +21,21 @@ import {
 } from './option-values.ts'
 import { MAP_DETERMINISMS, type VerificationOptions } from '../../model/map.ts'
 import { withComparisonOptions } from '../job/comparison-options.ts'
+import type { CommandRunOptions } from '../../commands/client/types.ts'
+import type { InputOptions } from '../../commands/client/template/input-options.ts'
+
+type InputFlags = Omit<InputOptions, 'stdin' | 'stdinLines' | 'warn' | 'cwd'>
+type RunFlags = Pick<CommandRunOptions, 'isolated' | 'inPlace' | 'write' | 'overwrite' | 'localhost' | 'share'> &
+  Pick<CommandRunOptions, 'image' | 'trust' | 'cores' | 'gpus' | 'priority' | 'budget' | 'chunk' | 'okCodes' | 'halt'>
 
 /** The options of `nightshift map`. Where GNU parallel has an option for the same thing, it has the same name. */
-export interface MapOptions extends CommandOptions, VerificationOptions {
+export interface MapOptions extends CommandOptions, VerificationOptions, InputFlags, RunFlags {
   // input
   readonly lines?: readonly string[]
   readonly argFile?: readonly string[]
   readonly rows?: readonly string[]
   readonly grid?: readonly string[]
-  readonly colsep?: string
-  readonly trim?: string
-  readonly csv?: boolean
-  readonly header?: boolean
-  readonly skipFirstLine?: boolean
-  readonly runIfEmpty?: boolean
   readonly null?: boolean
-  readonly delimiter?: string
-  readonly link?: boolean
   readonly shuf?: boolean
   // replacement
   readonly maxArgs?: number
@@ -57,12 +54,6 @@ export interface MapOptions extends CommandOptions, VerificationOptions {
   readonly recstart?: string
   readonly recend?: string
   // files and environment
-  readonly isolated?: boolean
-  readonly inPlace?: boolean
-  readonly write?: readonly string[]
-  readonly overwrite?: boolean
-  readonly localhost?: (typeof LOCALHOST_MODES)[number]
-  readonly share?: (typeof SHARING_MODES)[number]
   readonly basefile?: readonly string[]
   readonly transferfile?: readonly string[]
   readonly return?: readonly string[]
@@ -70,20 +61,11 @@ export interface MapOptions extends CommandOptions, VerificationOptions {
   readonly env?: readonly string[]
   // execution
   readonly jobs?: JobCount
-  readonly image?: string
   readonly network?: boolean
-  readonly trust?: string
-  readonly cores?: number
-  readonly gpus?: number
   readonly memory?: number
-  readonly priority?: number
-  readonly budget?: string
-  readonly chunk?: number
   readonly retries?: number
-  readonly okCodes?: readonly number[]
   readonly timeout?: Timeout
   readonly delay?: number
-  readonly halt?: Halt
   readonly retryFailed?: boolean
   readonly resume?: boolean
   readonly resumeFailed?: boolean

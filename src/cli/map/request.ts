@@ -22,7 +22,6 @@ import { mayStream } from './streaming.ts'
 import { VERIFICATION_OPTIONS } from '../../model/map.ts'
 import { pick } from '../../util/pick.ts'
 
-/** The operands of `map`. */
 export interface MapWords {
   /** everything after `map`, as typed */
   readonly all: readonly string[]

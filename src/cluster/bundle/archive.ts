@@ -1,16 +1,13 @@
-import { execFile } from 'node:child_process'
 import { cpSync, existsSync, readFileSync } from 'node:fs'
 import { mkdir, mkdtemp, rename, writeFile } from 'node:fs/promises'
 import { basename, join, resolve } from 'node:path'
 import { createRequire } from 'node:module'
-import { promisify } from 'node:util'
 import { removeTree } from '../../fs/remove-tree.ts'
 import { BUNDLE_COMMAND, BUNDLE_HOME, bundleRelease } from '../../model/bundle.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { PACKAGE_ROOT, VERSION } from '../../util/program-files.ts'
 import { copyNode } from './portable-node.ts'
-
-const run = promisify(execFile)
+import { runFile } from '../../util/run-file.ts'
 
 const LAUNCHER = `#!/bin/sh
 root=$(dirname "$(readlink -f "$0")")
@@ -55,7 +52,7 @@ export async function makeBundle(dir: string, warn: (text: string) => void): Pro
     await writeFile(join(root, 'nightshift'), LAUNCHER, { mode: 0o755 })
     await writeFile(join(root, 'install'), INSTALLER, { mode: 0o755 })
     // A service refuses a program that others can write to.
-    await run('tar', ['-czf', 'archive', '--owner=0', '--group=0', '--mode=go=rX', name], { cwd: staging })
+    await runFile('tar', ['-czf', 'archive', '--owner=0', '--group=0', '--mode=go=rX', name], { cwd: staging })
     await rename(join(staging, 'archive'), resolve(dir, `${name}.tar.gz`))
     return resolve(dir, `${name}.tar.gz`)
   } finally {
@@ -83,9 +80,8 @@ function placeOf(path: string): string {
   return path.slice(path.indexOf('/node_modules/', path.startsWith(`${PACKAGE_ROOT}/`) ? PACKAGE_ROOT.length : 0))
 }
 
-/** The name of the directory in a bundle. */
 export async function bundleNameIn(file: string): Promise<string> {
-  const list = run('tar', ['-tzf', resolve(file), '--wildcards', '--no-wildcards-match-slash', '*/install'])
+  const list = runFile('tar', ['-tzf', resolve(file), '--wildcards', '--no-wildcards-match-slash', '*/install'])
   const [name = ''] = (await list.catch(() => ({ stdout: '' }))).stdout.split('/')
   if (bundleRelease(name).version !== '') return name
   throw new NightshiftError('NS_E_INPUT_UNREADABLE', `${file} is not a bundle of Nightshift 0.7 or later`, {

@@ -10,7 +10,6 @@ export interface ChaosOptions {
   readonly seed: number
   readonly workers: number
   readonly cast: BehaviourCounts
-  /** number of coordinator kills and restarts */
   readonly coordinatorKills: number
   /** between every worker and the coordinator, each way */
   readonly latencyMs: number

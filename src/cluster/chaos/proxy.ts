@@ -196,7 +196,6 @@ export class ChaosProxy {
   }
 }
 
-/** Network conditions in one direction. */
 interface Conditions {
   /** minimum delay */
   readonly latencyMs: number

@@ -30,6 +30,7 @@ import os from 'node:os'
 import { findPerl } from '../../commands/runtime/launcher.ts'
 import { broken, type Finding, note, ok, warning } from '../../model/findings.ts'
 import { checkSpace, medianValue } from '../../service/problems/checks.ts'
+import { succeeds } from '../../util/fallible.ts'
 
 /** A node fsyncs before every acknowledgement. Above this latency the disk delays results and payments. */
 const SLOW_SYNC_MS = 50
@@ -40,10 +41,7 @@ const DATA_DIR_REMEDY = 'make it writable for this user, or choose another with 
 export async function checkDirectory(dir: string): Promise<readonly Finding[]> {
   const nearest = nearestExisting(dir)
   if (nearest !== dir) {
-    const writable = await access(nearest, constants.W_OK).then(
-      () => true,
-      () => false
-    )
+    const writable = await succeeds(access(nearest, constants.W_OK))
     const found = writable
       ? note('DATA_FOLDER', `there is no data directory ${dir} yet: a node makes it when it starts`)
       : broken(

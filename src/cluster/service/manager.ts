@@ -1,7 +1,6 @@
-import { execFile, type ExecFileException } from 'node:child_process'
+import type { ExecFileException } from 'node:child_process'
 import { homedir, userInfo } from 'node:os'
 import { join } from 'node:path'
-import { promisify } from 'node:util'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { safeHostname } from '../../util/machine-root.ts'
 import { homeSharing } from '../../util/paths.ts'
@@ -14,6 +13,7 @@ import {
   type ServiceSpec,
   systemdUnit
 } from './unit-files.ts'
+import { runFile } from '../../util/run-file.ts'
 
 export interface ServiceState {
   readonly active: boolean
@@ -160,7 +160,7 @@ const PROGRAM_TIMEOUT_MS = 120_000
 export async function programOutput(program: string, ...args: readonly string[]): Promise<string> {
   try {
     const options = { timeout: PROGRAM_TIMEOUT_MS, maxBuffer: 16 * 1024 * 1024 }
-    return (await promisify(execFile)(program, [...args], options)).stdout
+    return (await runFile(program, [...args], options)).stdout
   } catch (error) {
     throw new NightshiftError('NS_E_CONFIG', `"${[program, ...args].join(' ')}" failed: ${reasonOf(error)}`, {
       remedy: 'see the error above; "nightshift service install --dry-run worker" prints the service'

@@ -10,7 +10,6 @@ export interface ServiceSpec {
   readonly env: Readonly<Record<string, string>>
   /** memory limit of the node and its sandboxes in systemd syntax, e.g. `90%` or `8G` */
   readonly memoryMax: string
-  /** stop timeout */
   readonly stopSeconds: number
   /** the only machine that may start it, where several read the same home directory */
   readonly host?: string

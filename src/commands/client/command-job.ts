@@ -19,6 +19,7 @@ import type { PlannedTask } from './tasks.ts'
 import { type FilledCommand, type CommandRequest, SHELL } from './types.ts'
 import { canWriteWithin, commandFiles, listSnapshot } from './view.ts'
 import { addNotices, earlierTryOf, endingOf, observedEffects, receiveResult } from './wire-results.ts'
+import { ignoreCodes } from '../../util/fallible.ts'
 
 const ROUTE = '/v1/computing/commands'
 /** The coordinator keeps submitted commands in memory, so they go in pages as results come back. */
@@ -157,9 +158,7 @@ export class CommandJob<C extends FilledCommand> {
   async #wasAborted(): Promise<boolean> {
     const { id } = this.#session.context.journal.job
     const job = await requestWithReconnect(this.#following, async client => await client.jobs.get(id)).catch(
-      (error: unknown) => {
-        if (asNightshiftError(error).code !== 'NS_E_JOB_UNKNOWN') throw error
-      }
+      ignoreCodes('NS_E_JOB_UNKNOWN')
     )
     return job?.state === 'CANCELLED' && job.error === undefined
   }
@@ -438,6 +437,4 @@ export class CommandJob<C extends FilledCommand> {
 }
 
 /** The event stream tells whether the job has ended or was forgotten. */
-function ignoreIfEnded(error: unknown): void {
-  if (asNightshiftError(error).code !== 'NS_E_JOB_STATE') throw error
-}
+const ignoreIfEnded = ignoreCodes('NS_E_JOB_STATE')

@@ -5,7 +5,7 @@ import { LIMITS } from '../../model/limits.ts'
 import { softLimits } from '../shared/resource-limits.ts'
 import { NESTING_VARIABLE } from './nesting.ts'
 import type { CommandSession } from './session.ts'
-import type { CommandRequest, FilledCommand } from './types.ts'
+import { type CommandRequest, type FilledCommand, hasCheckpoints } from './types.ts'
 import { writableDirectories } from './view.ts'
 
 /** The rest of a large directory is shared as a named path, which leaves out only credentials. */
@@ -19,7 +19,6 @@ export function jobSpec<C extends FilledCommand>(
   const { name, env = process.env, envNames = [], write = [], network, jobs, ...request } = given
   const cwd = context.list.root.path
   const { id, round } = context.journal.job
-  const hasCheckpoints = request.commands.some(({ checkpointPatterns }) => checkpointPatterns !== undefined)
   // With the round in the spec, a retry adopts no result from before the user's fix.
   const variables = { ...env, ...sharingVariables(given), [NESTING_VARIABLE]: `${id}/${round}` }
   // Only in lockstep does a slot's view show what was written since its last command.
@@ -51,7 +50,7 @@ export function jobSpec<C extends FilledCommand>(
     gpus: request.gpus,
     priority: request.priority,
     slotToken: request.slotToken,
-    checkpoint: hasCheckpoints ? { intervalMs: scaled(request.checkpointIntervalS, 1000) } : undefined,
+    checkpoint: hasCheckpoints(request) ? { intervalMs: scaled(request.checkpointIntervalS, 1000) } : undefined,
     liveOutput: events.onLiveOutput !== undefined
   }
 }

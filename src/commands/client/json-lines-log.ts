@@ -1,4 +1,4 @@
-import { createHash } from 'node:crypto'
+import { hash } from 'node:crypto'
 import { appendFileSync, existsSync, mkdirSync, readdirSync, renameSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { tryStat } from '../../fs/entries.ts'
@@ -12,7 +12,7 @@ const RETENTION_MS = 30 * 86_400_000
 const OWN_FILE = /^[0-9a-f]{24}\.jsonl(\.\w+\.spool)?$/
 
 export function shortHash(value: unknown): string {
-  return createHash('sha256').update(JSON.stringify(value)).digest('hex').slice(0, 24)
+  return hash('sha256', JSON.stringify(value)).slice(0, 24)
 }
 
 /** An append-only file of JSON lines in the user's data directory. It expires 30 days after its last write. */

@@ -15,13 +15,14 @@ import { projectStamps, Resumption, type ResumeVerdict } from './resume.ts'
 import { checkSentFiles, allowsUntrustedWorkers } from './exposure-checks.ts'
 import { replayed, CommandSession } from './session.ts'
 import { type PlannedTask, TaskList } from './tasks.ts'
-import type {
-  FilledCommand,
-  CommandEvents,
-  CommandMode,
-  CommandRunOptions,
-  CommandRequest,
-  CommandSummary
+import {
+  type CommandEvents,
+  type CommandMode,
+  type CommandRequest,
+  type CommandRunOptions,
+  type CommandSummary,
+  type FilledCommand,
+  hasCheckpoints
 } from './types.ts'
 import { withHalt } from './halt.ts'
 import { VariableRecorder } from './variables.ts'
@@ -63,7 +64,7 @@ export async function planCommands<C extends FilledCommand>(
   mode: CommandMode
 ): Promise<CommandPlan<C>> {
   const { cwd, template, image = '' } = request
-  if (mode === 'in-place' && request.commands.some(({ checkpointPatterns }) => checkpointPatterns !== undefined))
+  if (mode === 'in-place' && hasCheckpoints(request))
     throw new NightshiftError('NS_E_USAGE', '--checkpoint does not apply to --in-place', {
       remedy: 'leave it out: in place, the files of an interrupted command stay where they are'
     })
@@ -360,7 +361,7 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
     if (timeoutFactor !== undefined) return undefined
     const commands = this.#list.tasks.map(({ command }) => command)
     const inputs = commands.flatMap(({ files }) => files)
-    if (commands.some(({ checkpointPatterns }) => checkpointPatterns !== undefined)) return undefined
+    if (hasCheckpoints({ commands })) return undefined
     if (inPlace === true || [...inputs, ...base].some(({ hostPath }) => !root.contains(hostPath))) return undefined
     const finder = new FileFinder(root.path, true)
     const named = [...constants].flatMap(path => finder.below(root.display(paths.get(path)?.typed ?? path)) ?? [])

@@ -8,13 +8,11 @@ import type { Author, Change, CommitContext } from './transaction.ts'
 import type { FilledCommand, CommandEvents, CommandOutcome, CommandOutput, CommandSummary } from './types.ts'
 
 /** What a backend hands over for one command. */
-export interface BackendResult {
+export interface BackendResult extends Pick<
+  Author,
+  'origin' | 'wasSent' | 'hasDiscarded' | 'hasActedOutside' | 'rank'
+> {
   readonly ending: StoredCommandOutcome
-  readonly origin: Author['origin']
-  readonly wasSent?: Author['wasSent']
-  readonly hasDiscarded?: Author['hasDiscarded']
-  readonly hasActedOutside?: Author['hasActedOutside']
-  readonly rank?: Author['rank']
   readonly changes: readonly Change[]
   /** what the command has done to the real directory itself */
   readonly effects?: readonly Effect[]
@@ -120,7 +118,6 @@ export class CommandSession<C extends FilledCommand = FilledCommand> {
     this.end(task, { ...withoutResult(problem), ...known, exitCode: NO_RESULT, problem })
   }
 
-  /** Reports how a command ended. */
   end(task: PlannedTask<C>, ending: StoredCommandOutcome): void {
     const outcome = outcomeOf(task, ending)
     this.#taken.add(task)

@@ -57,6 +57,10 @@ export interface FilledCommand {
   readonly checkpointPatterns?: readonly string[] | undefined
 }
 
+export function hasCheckpoints({ commands }: Pick<CommandRequest, 'commands'>): boolean {
+  return commands.some(({ checkpointPatterns }) => checkpointPatterns !== undefined)
+}
+
 export interface CommandRunOptions extends VerificationOptions {
   /** an image name, or a directory (`./tools`) with an image recipe */
   readonly image?: string | undefined
@@ -125,7 +129,6 @@ export interface JobRun {
   readonly delivered?: ReadonlySet<number> | undefined
 }
 
-/** A list of commands to run in a directory. */
 export interface CommandRequest<C extends FilledCommand = FilledCommand> extends CommandRunOptions {
   /** absolute */
   readonly cwd: string
@@ -161,7 +164,6 @@ export interface CommandOutput {
   readonly read: () => AsyncIterable<Uint8Array> | Iterable<Uint8Array>
 }
 
-/** How a command ended. */
 export interface CommandOutcome<C extends FilledCommand = FilledCommand> {
   readonly command: C
   /** as a shell reports it: 128 + n for signal n, 124 for a timeout; 255 when there is no usable result */

@@ -1,14 +1,14 @@
-import { accessSync, constants } from 'node:fs'
+import { constants } from 'node:fs'
 import { dirname, join, relative, resolve } from 'node:path'
 import { containsPath, tryLstat, tryStat } from '../../fs/entries.ts'
 import { makeDirectories } from '../../fs/make-directories.ts'
 import { LIMITS } from '../../model/limits.ts'
-import { osPath } from '../../util/os-string.ts'
 import { isEnvironment, projectFilter } from '../../fs/project.ts'
 import { enclosingDirectory, realLocation, RootedDir } from '../../fs/rooted-dir.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { isHidden } from '../../model/paths.ts'
 import { type NamedPath, SYSTEM_PATH, type PlannedTask, type TaskList } from './tasks.ts'
+import { hasAccess } from '../shared/tree.ts'
 
 // What commands see of the caller's files: where they may write, and what goes to other machines.
 
@@ -58,12 +58,7 @@ function outermost(paths: readonly string[]): readonly string[] {
 
 function isUserDirectory(path: string): boolean {
   if (path === '/' || SYSTEM_PATH.test(path) || isEnvironment(dirname(path))) return false
-  try {
-    accessSync(osPath(path), constants.W_OK)
-    return true
-  } catch {
-    return false
-  }
+  return hasAccess(path, constants.W_OK)
 }
 
 function ensureDirectory(path: string): string {

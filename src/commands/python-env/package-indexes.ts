@@ -16,7 +16,6 @@ export interface IndexChoice {
   readonly inArchives: ReadonlySet<string>
 }
 
-/** Settings for one run of uv. */
 export interface IndexSettings {
   readonly noIndex: boolean
   readonly env: NodeJS.ProcessEnv

@@ -1,4 +1,4 @@
-import { accessSync, constants, lstatSync, mkdirSync, type Stats } from 'node:fs'
+import { constants, lstatSync, mkdirSync, type Stats } from 'node:fs'
 import { basename, join } from 'node:path'
 import { isWithin, outermost, tryLstat } from '../../fs/entries.ts'
 import { isEnvironment } from '../../fs/project.ts'
@@ -11,6 +11,7 @@ import { directoryEntries, isSameEntry, type SourcedEntry, StagingArea } from '.
 import {
   entryAt,
   type FoundFile,
+  hasAccess,
   isUntouched,
   lineage,
   listEntries,
@@ -188,7 +189,8 @@ export class CopyView implements View {
       const stats = seen.has(path) ? undefined : tryLstat(path)
       const entry = stats && entryAt(path, stats)
       if (stats === undefined || entry === undefined || !baseline.has(path)) continue
-      if (NEVER_COPIED.includes(basename(path)) || (entry.kind !== 'symlink' && !isReadable(path))) continue
+      if (NEVER_COPIED.includes(basename(path)) || (entry.kind !== 'symlink' && !hasAccess(path, constants.R_OK)))
+        continue
       if (seen.add(path).size > MAX_COPIED_ENTRIES || bytes + stats.size > MAX_COPIED_BYTES) this.#isPartial = true
       else if (entry.kind !== 'directory') {
         bytes += stats.size
@@ -215,14 +217,5 @@ export class CopyView implements View {
     return this.#layout.hidden.includes(directory)
       ? []
       : listNamesIfReadable(directory).map(name => join(directory, name))
-  }
-}
-
-function isReadable(path: string): boolean {
-  try {
-    accessSync(osPath(path), constants.R_OK)
-    return true
-  } catch {
-    return false
   }
 }

@@ -3,7 +3,7 @@ import { tryLstat } from '../../fs/entries.ts'
 import type { ChangeSet } from './change-set.ts'
 import { listNamesIfReadable } from '../shared/tree.ts'
 
-const MAX_DISCARDED = 16
+export const MAX_DISCARDED = 16
 /** File times come from a clock that lags by up to one tick of the kernel. */
 const CLOCK_TICK_MS = 10
 

@@ -1,8 +1,5 @@
-import { execFile } from 'node:child_process'
-import { promisify } from 'node:util'
 import { processFile } from '../../runtime/processes.ts'
-
-const run = promisify(execFile)
+import { runFile } from '../../util/run-file.ts'
 
 /**
  * Memory of these processes, without cached files. Pages that they share count once, but that takes a walk of their
@@ -10,7 +7,7 @@ const run = promisify(execFile)
  */
 export async function measureMemoryMiB(pids: readonly number[], thresholdMiB: number): Promise<number> {
   if (process.platform !== 'linux') {
-    const { stdout } = await run('ps', ['-o', 'rss=', '-p', pids.join()]).catch(() => ({ stdout: '' }))
+    const { stdout } = await runFile('ps', ['-o', 'rss=', '-p', pids.join()]).catch(() => ({ stdout: '' }))
     return sumMiB(stdout, /(\d+)/g)
   }
   const read = async (file: string): Promise<string> =>

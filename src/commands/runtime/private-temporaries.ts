@@ -4,10 +4,10 @@ import { isWithin, tryLstat } from '../../fs/entries.ts'
 import type { ChangeSet } from './change-set.ts'
 import { directoryEntries, type SourcedEntry, StagingArea } from './staging-area.ts'
 import { entryAt, isUntouched, lineage, listNamesIfReadable, listTree, makeAccessible } from '../shared/tree.ts'
+import { MAX_DISCARDED } from './discarded.ts'
 
 /** The user's first small files in a directory are copied, so that commands can write them. The rest is read-only. */
 const MAX_COPIED = { files: 100, bytes: 64 * 1024 } as const
-const MAX_DISCARDED = 16
 
 /** A slot's own `/tmp` where there is no overlay: a directory whose entries are symlinks to those of the real one. */
 export class PrivateTemporaries {

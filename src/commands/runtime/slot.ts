@@ -50,6 +50,13 @@ export function captureOutput({ content, onOutput }: CommandAttempt): {
   return { output, print }
 }
 
+interface RestartableRun {
+  readonly observation: Observation
+  readonly gate: RunGate
+  readonly output: CapturedOutput
+  readonly start: (gate: RunGate, spentMs: number) => Promise<Exit>
+}
+
 export type AttemptOutcome = Omit<CommandResult, 'seq' | 'machine' | 'slot' | 'attempts'>
 
 /** Runs commands one after the other, each as a transaction, in a sandbox that lasts as long as it can. */
@@ -213,17 +220,7 @@ export class Slot {
   async #runWithRestarts(
     { view, kind, dir }: OpenView,
     { checkpointer, patterns, stop }: AttemptCheckpoints,
-    {
-      gate,
-      output,
-      observation,
-      start
-    }: {
-      observation: Observation
-      gate: RunGate
-      output: CapturedOutput
-      start: (gate: RunGate, spentMs: number) => Promise<Exit>
-    }
+    { gate, output, observation, start }: RestartableRun
   ): Promise<Exit> {
     const select = stateSelector(this.#context.spec.cwd, patterns)
     const state =

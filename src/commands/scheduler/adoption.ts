@@ -1,4 +1,3 @@
-import type { CommandJobSpec } from '../../model/command.ts'
 import type { HeldCommand, Holdings, WorkerOffer } from '../../protocol/commands.ts'
 import { isCopySooner, isLost } from './absence.ts'
 import type { CommandTable } from './job-state.ts'
@@ -28,15 +27,13 @@ export interface SavedMachine {
  * acknowledged it, and a command is done only once, so results are neither lost nor repeated.
  */
 export class Adoption {
-  readonly #spec: CommandJobSpec
   readonly #job: CommandTable
   /** machines with claims, and when those expire */
   readonly #claimants = new Map<JobMachine, number>()
   /** in place: commands that a lost machine may have run, and that the client has not submitted again yet */
   readonly #cutShort = new Map<number, JobMachine>()
 
-  constructor(spec: CommandJobSpec, job: CommandTable) {
-    this.#spec = spec
+  constructor(job: CommandTable) {
     this.#job = job
   }
 
@@ -75,7 +72,7 @@ export class Adoption {
     machine.keepsWork = holdings !== undefined
     if (isLocal) this.#job.machines.sort((a, b) => Number(b.isLocal) - Number(a.isLocal))
     if (holdings === undefined) return
-    for (const message of restoreSlots(machine, holdings, this.#job.machines, this.#spec.parallel))
+    for (const message of restoreSlots(machine, holdings, this.#job.machines, this.#job.spec.parallel))
       this.#job.send(machine, message)
     for (const { seq } of holdings.commands) if (!held.has(seq)) this.#job.forget(machine, seq)
     for (const command of fresh) this.#reconcile(machine, command, now)
@@ -139,14 +136,14 @@ export class Adoption {
       machine.suspendedAt = machine.offer.isSuspended ? (machine.suspendedAt ?? now) : undefined
       if (machine.state === 'away' && (isLost(machine, now) || machine.assigned.size + machine.claims.size === 0))
         this.#writeOff(machine, now)
-      else if (machine.isAbsent && this.#spec.inPlace !== true) this.#strandOverdue(machine, now)
+      else if (machine.isAbsent && this.#job.spec.inPlace !== true) this.#strandOverdue(machine, now)
       else if (wasPaused && !machine.isAbsent) this.#withdrawCopies(machine)
     }
   }
 
   /** Ends a machine's absence, and takes back the commands that it no longer holds. */
   #releaseMissing(machine: JobMachine, held: ReadonlyMap<number, HeldCommand>, isIntact: boolean, now: number): void {
-    const mayHaveRunInPlace = this.#spec.inPlace === true && !isIntact
+    const mayHaveRunInPlace = this.#job.spec.inPlace === true && !isIntact
     for (const [seq, task] of machine.assigned) {
       if (task.state !== 'done' && held.has(seq) && held.get(seq)?.digest === task.command.digest) continue
       if (!isIntact && task.state !== 'done') this.#job.countLoss(machine, task, now)
@@ -168,7 +165,7 @@ export class Adoption {
     const isAway = machine.awaySince !== undefined
     if (machine.assigned.size === 0) return
     // under a fixed slot count, the slots of an unreachable machine could serve another
-    const holdsScarceSlots = isAway && this.#spec.parallel !== undefined
+    const holdsScarceSlots = isAway && this.#job.spec.parallel !== undefined
     const { active } = this.#job
     // without any other machine, the copy makes a pool start one
     const isSpare = (isAway && active.length === 0) || active.some(({ idleSlots }) => idleSlots > 0)
@@ -223,7 +220,7 @@ export class Adoption {
   #claim(machine: JobMachine, held: HeldCommand, now: number): void {
     machine.claims.set(held.seq, held)
     // in place, a command that has run must be recognized however late it is submitted
-    this.#claimants.set(machine, this.#spec.inPlace === true ? Infinity : now + MAX_CLAIM_MS)
+    this.#claimants.set(machine, this.#job.spec.inPlace === true ? Infinity : now + MAX_CLAIM_MS)
   }
 
   #settleClaim(machine: JobMachine, task: CommandTask, now: number): void {

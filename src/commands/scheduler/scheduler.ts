@@ -50,9 +50,9 @@ type WorkerReport = Extract<
 export class CommandScheduler {
   /** the earliest time of the next start */
   nextStartAt = 0
+  readonly adoption: Adoption
   readonly #spec: CommandJobSpec
   readonly #job: CommandTable
-  readonly #adoption: Adoption
   readonly #timeout: RelativeTimeout | undefined
   #callerSeenAt: number | undefined
   #hasConflicts = false
@@ -60,7 +60,7 @@ export class CommandScheduler {
   constructor(spec: CommandJobSpec) {
     this.#spec = spec
     this.#job = new CommandTable(spec)
-    this.#adoption = new Adoption(spec, this.#job)
+    this.adoption = new Adoption(this.#job)
     this.#timeout = spec.timeoutFactor === undefined ? undefined : new RelativeTimeout(spec.timeoutFactor)
   }
 
@@ -92,7 +92,7 @@ export class CommandScheduler {
       const task = new CommandTask(command)
       this.#job.known.add(seq)
       this.#job.tasks.set(seq, task)
-      this.#adoption.recognize(task, now)
+      this.adoption.recognize(task, now)
       if (task.state === 'queued') this.#job.queue.push(task)
     }
   }
@@ -113,7 +113,7 @@ export class CommandScheduler {
   runOneAtATime(): void {
     if (this.#job.isOneAtATime) return
     this.#job.isOneAtATime = this.#hasConflicts = true
-    for (const machine of this.machines) this.#job.recall(machine, [...machine.assigned.keys()])
+    this.recallWaiting()
   }
 
   handle(machine: JobMachine, message: WorkerReport, now: number): void {
@@ -138,7 +138,7 @@ export class CommandScheduler {
   /** Continues the job's earlier incarnation. Call it before `submit`. */
   reopen({ machines, lost, outsideRuns }: EarlierProgress, now: number): void {
     for (const { seq, run } of outsideRuns) this.#job.outsideRuns.add(seq, run)
-    for (const machine of machines) this.restore(machine, now)
+    for (const machine of machines) this.adoption.restore(machine, now)
     for (const { machine, cause, ms, attempts } of lost) this.losses.add(machine, cause, ms, attempts)
   }
 
@@ -151,7 +151,7 @@ export class CommandScheduler {
   /** No more commands will be submitted. */
   close(): void {
     this.#job.isClosed = true
-    this.#adoption.dropAllClaims()
+    this.adoption.dropAllClaims()
   }
 
   has(seq: number): boolean {
@@ -185,26 +185,6 @@ export class CommandScheduler {
     const machine = this.#job.join(...args)
     machine.timeoutMs = undefined
     return machine
-  }
-
-  ready(...args: Parameters<Adoption['ready']>): void {
-    this.#adoption.ready(...args)
-  }
-
-  refuse(...args: Parameters<Adoption['refuse']>): void {
-    this.#adoption.refuse(...args)
-  }
-
-  leave(...args: Parameters<Adoption['leave']>): void {
-    this.#adoption.leave(...args)
-  }
-
-  restore(...args: Parameters<Adoption['restore']>): void {
-    this.#adoption.restore(...args)
-  }
-
-  save(...args: Parameters<Adoption['save']>): SavedMachine[] {
-    return this.#adoption.save(...args)
   }
 
   progress(machine: JobMachine, running: readonly RunProgress[], blocked: JobMachine['blocked'], now: number): void {
@@ -291,7 +271,7 @@ export class CommandScheduler {
 
   /** Visits every machine: adjusts slots, fills them, and moves waiting commands. */
   #scan(now: number, isStarting: boolean): void {
-    this.#adoption.watchAbsences(now)
+    this.adoption.watchAbsences(now)
     this.#sendTimeout()
     this.#assignSlots(now)
     const { active } = this.#job

@@ -229,7 +229,7 @@ export class RunningCommandJob {
     } else if (link !== undefined) member.machine.offer = offerForJob(link.offer, this.spec)
     else {
       this.#members.remove(channel)
-      this.#scheduler.leave(member.machine, Date.now())
+      this.#scheduler.adoption.leave(member.machine, Date.now())
     }
     this.#planSoon()
   }
@@ -243,7 +243,7 @@ export class RunningCommandJob {
   #saveProgress(): void {
     if (this.#directory.key === undefined) return
     this.#savedAt = Date.now()
-    const machines = this.#scheduler.save(this.#savedAt)
+    const machines = this.#scheduler.adoption.save(this.#savedAt)
     this.#directory.saveProgress({ machines, lost: this.#scheduler.losses.totals ?? [] })
   }
 
@@ -332,7 +332,7 @@ export class RunningCommandJob {
     const obstacle = this.#remote.whyTooOld(ready)
     if (obstacle !== undefined) return this.#refuse(member, obstacle)
     for (const { seq } of ready.holdings?.commands ?? []) member.adopted.add(seq)
-    this.#scheduler.ready(member.machine, Date.now(), ready)
+    this.#scheduler.adoption.ready(member.machine, Date.now(), ready)
     if (!ready.isLocal) return
     // a reopening must know which worker is the caller's
     this.#saveProgress()
@@ -350,7 +350,7 @@ export class RunningCommandJob {
   #refuse(member: JobMember, reason: string | undefined): void {
     member.endProbe()
     if (member.machine.peer === this.#awaitedCaller) this.#awaitedCaller = undefined
-    this.#scheduler.refuse(member.machine, reason, Date.now())
+    this.#scheduler.adoption.refuse(member.machine, reason, Date.now())
     member.to.send({ type: 'close' })
     this.#planSoon()
   }

@@ -30,9 +30,9 @@ export class JobMember {
   outbox: Promise<void> | undefined
   /** it sees the caller's file system, and gets no snapshot */
   hasView = false
+  isClosed = false
   /** until the worker has echoed this, its messages are for an earlier job of the same id */
   #awaitedEcho: string | undefined
-  #isClosed = false
   #probeFile: string | undefined
   /** files go out one after the other, but a read does not wait for all prefetches */
   readonly #uploads = { read: Promise.resolve(), prefetch: Promise.resolve() }
@@ -44,10 +44,6 @@ export class JobMember {
     this.machine = machine
     this.to = to
     this.#blocks = new BlockSender(to)
-  }
-
-  get isClosed(): boolean {
-    return this.#isClosed
   }
 
   /** @param key of a resumable job */
@@ -81,8 +77,8 @@ export class JobMember {
     const queue = isPrefetch ? 'prefetch' : 'read'
     this.#uploads[queue] = this.#uploads[queue].then(async () => {
       for (const key of keys) {
-        if (this.#isClosed) return
-        if (parseBlockKey(key) === undefined) await sendBlob(this.to, key, files.read(key), () => this.#isClosed)
+        if (this.isClosed) return
+        if (parseBlockKey(key) === undefined) await sendBlob(this.to, key, files.read(key), () => this.isClosed)
         else await this.#sendBlock(key, files)
         await this.#slicer.yieldIfDue()
       }
@@ -112,7 +108,7 @@ export class JobMember {
 
   /** Sends nothing. */
   close(): void {
-    this.#isClosed = true
+    this.isClosed = true
     this.endProbe()
     this.takeOutput([])
   }

@@ -7,7 +7,6 @@ import type { JobMember } from './job-member.ts'
 
 const IDLE_POLL_MS = 20
 
-/** The workers that are connected to a job. */
 export class JobMembers {
   readonly #byChannel = new Map<ChannelToWorker, JobMember>()
   readonly #byMachine = new Map<JobMachine, JobMember>()

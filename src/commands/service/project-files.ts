@@ -17,6 +17,7 @@ import { yieldIfBusy } from '../../util/yield.ts'
 import { isCredential } from './sharing/credentials.ts'
 import { hashStream } from '../../util/stream-hash.ts'
 import { BLOCK_BYTES } from '../../protocol/caller-files.ts'
+import { succeeds } from '../../util/fallible.ts'
 
 const MAX_LINKED_DIRECTORIES = 16
 /** They travel with every command. */
@@ -62,10 +63,7 @@ async function linkedDirectories(cwd: string): Promise<string[]> {
   for await (const entry of await opendir(cwd, { bufferSize: 1024 }).catch(() => [])) {
     const real = entry.isSymbolicLink() ? await realDirectory(join(cwd, entry.name)) : undefined
     if (real === undefined || isWithin(cwd, [real])) continue
-    const isWritable = await access(real, constants.W_OK).then(
-      () => true,
-      () => false
-    )
+    const isWritable = await succeeds(access(real, constants.W_OK))
     if (isWritable && found.push(real) === MAX_LINKED_DIRECTORIES) break
   }
   return found

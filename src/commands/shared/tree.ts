@@ -1,5 +1,14 @@
-import { createHash } from 'node:crypto'
-import { chmodSync, createReadStream, readdirSync, readlinkSync, rmdirSync, type Stats, unlinkSync } from 'node:fs'
+import { hash } from 'node:crypto'
+import {
+  accessSync,
+  chmodSync,
+  createReadStream,
+  readdirSync,
+  readlinkSync,
+  rmdirSync,
+  type Stats,
+  unlinkSync
+} from 'node:fs'
 import { dirname, isAbsolute, join, resolve } from 'node:path'
 import { isWithin, tryLstat, tryStat } from '../../fs/entries.ts'
 import { isEnvironment } from '../../fs/project.ts'
@@ -7,6 +16,7 @@ import type { StdinPart } from '../../model/command.ts'
 import type { SnapshotEntry } from '../../protocol/commands.ts'
 import { decodeOsString, osPath } from '../../util/os-string.ts'
 import { BLOCK_BYTES } from '../../protocol/caller-files.ts'
+import { orUndefined } from '../../util/fallible.ts'
 
 // Metadata calls are synchronous here: a round trip through the thread pool costs ten times as much as the call.
 
@@ -38,11 +48,7 @@ export function listNames(directory: string): string[] {
 
 /** Empty for a directory that cannot be read. */
 export function listNamesIfReadable(directory: string): string[] {
-  try {
-    return listNames(directory)
-  } catch {
-    return []
-  }
+  return orUndefined(() => listNames(directory)) ?? []
 }
 
 /** An entry as a command sees it (`path`), and where it is on this machine (`file`). */
@@ -62,6 +68,16 @@ export function listTree(directory: string, path: string): FoundFile[] {
     if (stats.isDirectory()) return [found, ...listTree(file, found.path)]
     return stats.isFile() || stats.isSymbolicLink() ? [found] : []
   })
+}
+
+/** Whether this process has these rights on a path, as `access` tells. */
+export function hasAccess(path: string, mode: number): boolean {
+  try {
+    accessSync(osPath(path), mode)
+    return true
+  } catch {
+    return false
+  }
 }
 
 export function readTarget(symlink: string): string {
@@ -110,9 +126,7 @@ export function entryAt(path: string, stats = tryLstat(path)): SnapshotEntry | u
   if (stats.isDirectory()) return { kind: 'directory', path, mode, mtimeMs }
   if (!stats.isFile()) return undefined
   // as in git's index, metadata identifies the version, so that a cached file need not be read
-  const key = createHash('sha256')
-    .update(JSON.stringify([path, ino, size, mtimeMs, ctimeMs]))
-    .digest('hex')
+  const key = hash('sha256', JSON.stringify([path, ino, size, mtimeMs, ctimeMs]))
   return { kind: 'file', path, mode, mtimeMs, key, size }
 }
 

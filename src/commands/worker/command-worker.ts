@@ -48,7 +48,6 @@ const STALE_COORDINATOR: readonly Reason['code'][] = [
   'EQUIVOCATION'
 ]
 
-/** What a worker has of a job. */
 interface JobEntry {
   readonly peer: string
   readonly jobId: string

@@ -81,24 +81,14 @@ const NETTED_ELSEWHERE: Records<bigint> = {
 }
 
 /** What a coordinator keeps for bank and netting, beside its ledger. */
-export interface Books {
-  /** as a bank, by channel: the last redemption, and what its parties have netted */
-  readonly redemptions: CachedTable<Redemption>
-  readonly nettedElsewhere: CachedTable<bigint>
-  /** by worker */
-  readonly offsets: CachedTable<Offsets>
-  readonly agreements: CachedTable<SignedNetting>
-  readonly ownerships: CachedTable<SignedOwnership>
-  readonly doubleUses: CachedTable<DoubleUse>
-  /** by coordinator */
-  readonly chains: CachedTable<Chain>
-  readonly equivocations: CachedTable<EquivocationProof>
-}
+export type Books = Readonly<Awaited<ReturnType<typeof loadBooks>>>
 
-export async function loadBooks(store: Store): Promise<Books> {
+export async function loadBooks(store: Store) {
   return {
+    /** as a bank, by channel: the last redemption, and what its parties have netted */
     redemptions: await CachedTable.load(store, stored('redeemed').collection<Redemption>()),
     nettedElsewhere: await CachedTable.load(store, NETTED_ELSEWHERE),
+    /** by worker */
     offsets: await CachedTable.load(store, OFFSETS),
     agreements: await CachedTable.load(
       store,
@@ -106,6 +96,7 @@ export async function loadBooks(store: Store): Promise<Books> {
     ),
     ownerships: await CachedTable.load(store, stored('belonging').collection<SignedOwnership>()),
     doubleUses: await CachedTable.load(store, stored('double-use').collection<DoubleUse>()),
+    /** by coordinator */
     chains: await CachedTable.load(store, CHAINS),
     equivocations: await CachedTable.load(store, stored('proof').collection<EquivocationProof>())
   }

@@ -8,7 +8,6 @@ import type { Signer } from '../../model/services.ts'
 import { tryParseJson } from '../../util/json.ts'
 import { hashOf, isSigned, sign, type Verifier } from './signatures.ts'
 
-/** Channels in one agreement. */
 export const MAX_NETTED_CHANNELS = 32
 /** An agreement must fit in a control frame beside a receipt. */
 export const MAX_NETTING_CHARS = 48 * 1024

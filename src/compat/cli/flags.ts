@@ -1,13 +1,13 @@
 // Commands and flags of 7e27023. They work, but help does not show them.
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import {
-  addCommand,
-  parseNonNegativeInt,
+  coordinatorCommands,
+  integerInRange,
   lazyAction,
   numberIn,
+  parseNonNegativeInt,
   repeatable,
   type Run,
-  integerInRange,
   withCoordinator,
   withOutput
 } from '../../cli/options.ts'
@@ -89,16 +89,15 @@ function wallet(command: Command, run: Run): void {
   add('redeemed <file>', "as a payer: book a bank's statements").action(action('redeemedCommand'))
 
   const net = command.command('net', { hidden: true }).description('cancel the mutual debts of two coordinators')
-  withCoordinator(addCommand(net, 'propose <peer>', 'sign a proposal to another coordinator'))
+  const step = coordinatorCommands(net)
+  step('propose <peer>', 'sign a proposal to another coordinator')
     .option('--worker <dir>', 'data directory of a worker of yours that it owes, repeatable', repeatable)
     .option('--amount <byc>', 'maximum on each side; default all')
     .requiredOption('--out <file>', 'where to write the proposal')
     .action(action('proposeCommand'))
-  withCoordinator(addCommand(net, 'accept <file>', 'book and sign a proposal'))
+  step('accept <file>', 'book and sign a proposal')
     .option('--decline', 'decline it instead')
     .requiredOption('--out <file>', 'where to write the answer')
     .action(action('acceptCommand'))
-  withCoordinator(addCommand(net, 'finish <file>', 'book an answer, as the proposer or a bank')).action(
-    action('finishCommand')
-  )
+  step('finish <file>', 'book an answer, as the proposer or a bank').action(action('finishCommand'))
 }

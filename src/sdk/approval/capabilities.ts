@@ -17,9 +17,10 @@ import {
 } from '../../model/block.ts'
 import { withoutMoney } from '../../model/job-settings.ts'
 import { choosePlatform } from '../../runtime/platform-choice.ts'
-import { type ApiClient, ignoreCode } from '../client/api-client.ts'
+import type { ApiClient } from '../client/api-client.ts'
 import { reachesUntrustedMachines } from '../client/upload-filter.ts'
 import { FULL_ACCESS } from './store.ts'
+import { ignoreCodes } from '../../util/fallible.ts'
 
 /** Something that an app, a template or an input does beyond computing in a sandbox. */
 export interface Capability {
@@ -144,7 +145,7 @@ export async function sharingCapabilities(
 export async function blockReplacement(client: ApiClient, blockDir: BlockDirectory): Promise<readonly Capability[]> {
   const { block, template } = blockDir
   const route = `/v1/dev/blocks/${encodeURIComponent(block.manifest.name)}`
-  const earlier = await client.get<RegisteredBlock>(route).catch(ignoreCode('NS_E_BLOCK_UNKNOWN'))
+  const earlier = await client.get<RegisteredBlock>(route).catch(ignoreCodes('NS_E_BLOCK_UNKNOWN'))
   if (earlier === undefined) return []
   // The hash does not cover the template.
   if (earlier.block.hash === block.hash)
@@ -158,7 +159,7 @@ const JOB_FIELDS = ['app', 'partitioner', 'assembler', 'params', 'config', 'data
 export async function templateReplacement(client: ApiClient, template: Template): Promise<readonly Capability[]> {
   const { id } = template
   const route = `/v1/dev/templates/${encodeURIComponent(id)}`
-  const earlier = await client.get<Template>(route).catch(ignoreCode('NS_E_TEMPLATE_INVALID'))
+  const earlier = await client.get<Template>(route).catch(ignoreCodes('NS_E_TEMPLATE_INVALID'))
   if (earlier === undefined || JOB_FIELDS.every(key => isDeepStrictEqual(earlier[key] ?? null, template[key] ?? null)))
     return []
   return [{ id: `replace-template:${id}`, risk: `changes the template ${id}: it could redirect the data of its jobs` }]

@@ -105,7 +105,6 @@ export class ApiClient {
     return await readJson<T>(await this.#request('PUT', path, body === undefined ? {} : jsonOf(body)), this.room())
   }
 
-  /** Whether the coordinator already has this content. */
   async hasContent(sha256: string): Promise<boolean> {
     const response = await this.#send('HEAD', `/v1/computing/content/${sha256}`)
     response.resume()
@@ -344,12 +343,5 @@ async function* bodyOf(response: IncomingMessage, signal?: AbortSignal): AsyncGe
       `the coordinator's response was interrupted: ${errorMessage(error)}`,
       { remedy: 'start it again if it has ended; its jobs will resume', cause: error }
     )
-  }
-}
-
-/** A rejection handler that turns the error with this code into undefined, and rethrows any other. */
-export function ignoreCode(code: ErrorCode): (error: unknown) => undefined {
-  return error => {
-    if (!(error instanceof NightshiftError) || error.code !== code) throw error
   }
 }

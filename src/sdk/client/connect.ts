@@ -4,8 +4,9 @@ import { NightshiftError } from '../../model/errors.ts'
 import { clusterDirectory, dataDirectory, homeSharing } from '../../util/paths.ts'
 import { hasStopped, readEndpoint, readLogin } from '../../api/endpoint.ts'
 import { Nightshift } from './nightshift.ts'
-import { ApiClient, ignoreCode } from './api-client.ts'
+import { ApiClient } from './api-client.ts'
 import type { Frontend } from '../frontend.ts'
+import { ignoreCodes } from '../../util/fallible.ts'
 
 /** Data directories of local coordinators in lookup order: the local cluster's, then the default. */
 export function localCoordinatorDirs(): readonly string[] {
@@ -74,7 +75,7 @@ async function reconnectLocal(dir: string): Promise<Nightshift> {
 
 /** Resolves to the response, or to undefined if no coordinator is running. */
 export async function ifCoordinatorRunning<T>(request: Promise<T>): Promise<T | undefined> {
-  return await request.catch(ignoreCode('NS_E_NO_COORDINATOR'))
+  return await request.catch(ignoreCodes('NS_E_NO_COORDINATOR'))
 }
 
 /** Data directories in which commands look for local nodes. */

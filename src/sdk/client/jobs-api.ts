@@ -11,11 +11,12 @@ import type { AbortAfter, AssemblyChange, JobSettings, JobUpdate, JobView } from
 import type { PredecessorReport } from '../../model/pipeline.ts'
 import { chunkTaskId, JOB_ID_PATTERN } from '../../model/ids.ts'
 import { LIST_BUDGET_BYTES } from './response-budget.ts'
-import { type ApiClient, ignoreCode } from './api-client.ts'
+import type { ApiClient } from './api-client.ts'
 import type { JobInput, PlanInput } from '../../api/routes/job-schemas.ts'
 import { CHANGEABLE_SETTINGS } from '../../model/job-settings.ts'
 import type { PartialResult } from '../../model/partial-result.ts'
 import type { AddedChunk, NewChunk } from '../../model/open-job.ts'
+import { ignoreCodes } from '../../util/fallible.ts'
 
 export const LIST_PAGE_SIZE = 500
 
@@ -221,7 +222,7 @@ export class Jobs {
 
   /** An earlier coordinator would ignore the newer fields of a request, so ask for a route that came with those. */
   async #requireRoute(action: 'update' | 'finish'): Promise<void> {
-    await this.#steer('j-0', action, {}).catch(ignoreCode('NS_E_JOB_UNKNOWN'))
+    await this.#steer('j-0', action, {}).catch(ignoreCodes('NS_E_JOB_UNKNOWN'))
   }
 
   /** Continues a failed, aborted or partial job, optionally with another app, assembler or settings. */

@@ -78,7 +78,6 @@ export interface Example extends Static<typeof ExampleSchema> {
   readonly name: string
   /** as shipped, without the files that come from packages */
   readonly dir: string
-  /** the selected case */
   readonly chosen?: ExampleCase
 }
 

@@ -14,6 +14,7 @@ import { withTemporaryCluster } from '../temporary-cluster.ts'
 import type { JobOptions } from '../jobs/options.ts'
 import type { JobTarget } from '../jobs/submit-job.ts'
 import { runLabScript } from './lab-script.ts'
+import { ignoreCodes } from '../../util/fallible.ts'
 
 export interface ExampleOptions extends Pick<JobOptions, 'data'> {
   /** user input that replaces the sample data */
@@ -138,9 +139,7 @@ function inputOf(example: Example, dir: string, own: string | undefined): string
  * @throws NS_E_USAGE if another user owns it (as is possible in /tmp) and could redirect the output
  */
 export async function claimDirectory(dir: string): Promise<string> {
-  await mkdir(dir).catch((error: NodeJS.ErrnoException) => {
-    if (error.code !== 'EEXIST') throw error
-  })
+  await mkdir(dir).catch(ignoreCodes('EEXIST'))
   const { uid } = await lstat(dir)
   if (uid === (process.getuid?.() ?? uid)) return dir
   throw new NightshiftError('NS_E_USAGE', `${dir} is there already, and belongs to another user`, {

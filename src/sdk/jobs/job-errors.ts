@@ -14,7 +14,6 @@ export interface JobInProgress {
   readonly connect: () => Promise<Nightshift>
   /** the job runs on a temporary cluster that stops with this process */
   readonly isLocal: boolean
-  /** app directory, if given */
   readonly appDir?: string
 }
 

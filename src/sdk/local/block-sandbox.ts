@@ -43,7 +43,6 @@ import type { MachineVariant } from './machine-variants.ts'
 import { checkerConfigOf, withCheckerRequirements } from '../../model/checker-config.ts'
 import { resultCheckerLimits } from '../../data/blocks/result-checker.ts'
 
-/** One run of a block. */
 export interface SandboxRun {
   readonly params: Readonly<Record<string, unknown>>
   readonly input: readonly InputFile[]

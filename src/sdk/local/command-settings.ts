@@ -23,7 +23,6 @@ import {
 } from '../../model/proposed-rules.ts'
 import type { KeptRun, RunComparer } from './compare-runs.ts'
 
-/** The runs of one command. */
 export interface CommandRuns {
   /** the command's values */
   readonly inputs: readonly string[]

@@ -23,7 +23,6 @@ export interface Proposal {
   readonly compare?: CompareRules
 }
 
-/** Several runs of one chunk. */
 export interface RunsToCompare {
   readonly manifest: Manifest
   readonly compare: RunComparer

@@ -1,4 +1,5 @@
-import { createHash } from 'node:crypto'
+import { buffer } from 'node:stream/consumers'
+import { hash } from 'node:crypto'
 import { createWriteStream } from 'node:fs'
 import { mkdir, mkdtemp, rm, stat } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -70,10 +71,7 @@ export class ChunkSample {
   }
 
   offer(line: ChunkLine): void {
-    this.#chosen.push({
-      line,
-      order: createHash('sha256').update(`nightshift/rerun/1\0${this.seed}\0${line.chunk}`).digest('hex')
-    })
+    this.#chosen.push({ line, order: hash('sha256', `nightshift/rerun/1\0${this.seed}\0${line.chunk}`) })
     if (this.#chosen.length > 2 * this.#maxChunks + 64) this.#shrink()
   }
 
@@ -238,10 +236,8 @@ async function appFiles(
   const client = await findCoordinator(data)
   const files = await Promise.all(
     app.files.map(async file => {
-      const parts: Uint8Array[] = []
-      for await (const part of await client.download(file, 0)) parts.push(part)
-      const content = Buffer.concat(parts)
-      if (createHash('sha256').update(content).digest('hex') !== file.sha256)
+      const content = await buffer(await client.download(file, 0))
+      if (hash('sha256', content) !== file.sha256)
         throw new NightshiftError('NS_E_BLOB_CORRUPT', `${file.path} does not match its hash`)
       return { path: file.path, size: file.size, content }
     })

@@ -5,6 +5,7 @@ import { checkRelativePath } from '../../model/paths.ts'
 import { replaceFile } from '../../fs/replace-file.ts'
 import { checkOwner } from '../../fs/ownership.ts'
 import { ownText } from '../../fs/read-file.ts'
+import { orUndefined } from '../../util/fallible.ts'
 
 /** Lists a directory's result files, so that the next result replaces only those. */
 export const RESULT_RECORD = '.nightshift-result.json'
@@ -53,11 +54,8 @@ async function readRecord(dir: string): Promise<ResultRecord['files']> {
   checkOwner(file)
   const text = await ownText(file).catch(() => undefined)
   if (text === undefined) return []
-  try {
-    const { files } = JSON.parse(text) as ResultRecord
-    return files.filter(({ path, modifiedMs }) => typeof path === 'string' && typeof modifiedMs === 'number')
-  } catch {
-    // With a corrupt record, all files count as the user's.
-    return []
-  }
+  const isEntry = ({ path, modifiedMs }: ResultRecord['files'][number]): boolean =>
+    typeof path === 'string' && typeof modifiedMs === 'number'
+  // With a corrupt record, all files count as the user's.
+  return orUndefined(() => (JSON.parse(text) as ResultRecord).files.filter(isEntry)) ?? []
 }

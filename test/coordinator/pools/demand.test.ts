@@ -28,7 +28,7 @@ it.each([
 
 it.each([{}, { parallel: 40 }])('counts a busy worker of the group, but not a desktop, with %o', options => {
   const { scheduler, demand } = jobOf40(options)
-  for (const peer of ['pod', 'desktop']) scheduler.ready(scheduler.join(peer, OFFER, 0), 0, { isLocal: false })
+  for (const peer of ['pod', 'desktop']) scheduler.adoption.ready(scheduler.join(peer, OFFER, 0), 0, { isLocal: false })
   scheduler.plan(0, true)
   const scaling = new DemandEstimator().estimate(demand(), [{ peer: 'pod', isBusy: true }], SIZE)
   expect(scaling).toEqual({ workersWanted: 9, workersBusy: 1, workersConnected: 1, tasksWaiting: 32 })
@@ -38,9 +38,9 @@ it('wants no worker for a job that the group rejected, even after that worker ha
   const { scheduler, demand } = jobOf40()
   const estimator = new DemandEstimator()
   const machine = scheduler.join('pod', OFFER, 0)
-  scheduler.refuse(machine, 'no shared file system', 0)
+  scheduler.adoption.refuse(machine, 'no shared file system', 0)
   expect(estimator.estimate(demand(), [{ peer: 'pod', isBusy: false }], SIZE).workersWanted).toBe(0)
-  scheduler.leave(machine, 0)
+  scheduler.adoption.leave(machine, 0)
   expect(estimator.estimate(demand(), [], SIZE).workersWanted).toBe(0)
 })
 
@@ -49,12 +49,12 @@ it('stops replacing workers once the job has dropped all that it had', () => {
   const estimator = new DemandEstimator()
   const machines = ['a', 'b'].map(peer => scheduler.join(peer, OFFER, 0))
   const workers = machines.map(({ peer }) => ({ peer, isBusy: false }))
-  for (const machine of machines) scheduler.ready(machine, 0, { isLocal: false })
+  for (const machine of machines) scheduler.adoption.ready(machine, 0, { isLocal: false })
   for (const machine of machines) {
     expect(estimator.estimate(demand(), workers, SIZE).workersWanted).toBe(10)
     machine.dropped = 'it failed commands that the laptop completed'
   }
   expect(estimator.estimate(demand(), workers, SIZE).workersWanted).toBe(0)
-  for (const machine of machines) scheduler.leave(machine, 0)
+  for (const machine of machines) scheduler.adoption.leave(machine, 0)
   expect(estimator.estimate(demand(), [], SIZE).workersWanted).toBe(0)
 })

@@ -111,11 +111,11 @@ export function simulateCommandJob(
     ]
     const holdings = { commands, slots: slots(false), revoked: slots(true), isIntact: worker.isIntact }
     worker.machine = scheduler.join(worker.name, { ...OFFER, name: worker.name }, now)
-    scheduler.ready(worker.machine, now, { isLocal: worker.name === 'local', holdings })
+    scheduler.adoption.ready(worker.machine, now, { isLocal: worker.name === 'local', holdings })
     worker.isIntact = true
   }
   const disconnect = (worker: ModelWorker): void => {
-    if (worker.machine !== undefined) scheduler.leave(worker.machine, now)
+    if (worker.machine !== undefined) scheduler.adoption.leave(worker.machine, now)
     worker.machine = undefined
     worker.queue = []
     for (const { seq } of worker.running) worker.unclaimed.add(seq)
@@ -175,7 +175,7 @@ export function simulateCommandJob(
       worker.isIntact = false
     },
     restartCoordinator: (): void => {
-      const saved = scheduler.save(now)
+      const saved = scheduler.adoption.save(now)
       workers.forEach(disconnect)
       unacknowledged = []
       scheduler = new CommandScheduler(spec)
@@ -185,7 +185,7 @@ export function simulateCommandJob(
           spec.inPlace === true && name === peer ? held({ seq, attempt: 1, ranMs: 0 }, false) : []
         )
         const commands = [...logged, ...(machine?.commands ?? [])]
-        scheduler.restore(
+        scheduler.adoption.restore(
           { peer, offer: { ...OFFER, name: peer }, isLocal: false, slots: [], ...machine, commands },
           now
         )

@@ -17,11 +17,11 @@ import type { RecordedJob } from '../journal.ts'
 import { allowsUntrustedWorkers } from '../exposure-checks.ts'
 import type { CommandSession } from '../session.ts'
 import type { PlannedTask } from '../tasks.ts'
-import type { FilledCommand, CommandRequest } from '../types.ts'
+import { type CommandRequest, type FilledCommand, hasCheckpoints } from '../types.ts'
 import { type CommandChunk, batchIntoChunks, readParts } from './chunks.ts'
 import { Collector, boundedReason } from './collector.ts'
 import { followChunks, hasHash, type OnChunk } from './follow-chunks.ts'
-import { comparesResults, hasCheckpoints, imageOf } from './manifest.ts'
+import { comparesResults, imageOf } from './manifest.ts'
 import { isolatedCommand, requestedApp } from './requested-app.ts'
 import { checkRows } from '../../../model/coverage.ts'
 import { COMPARISON_SETTINGS, unmatchedChecksError } from '../../../model/job-comparison.ts'
@@ -29,6 +29,7 @@ import { WarningFilter } from '../../../sdk/client/warning-filter.ts'
 import { pick } from '../../../util/pick.ts'
 import { jobEnded } from '../../../model/states.ts'
 import { HALTED } from '../halt.ts'
+import { ignoreCodes } from '../../../util/fallible.ts'
 
 /** Commands per slot that run alone first, to measure how long one takes. */
 const TRIALS_PER_SLOT = 2
@@ -202,12 +203,8 @@ export class ChunkJobs<C extends FilledCommand> {
   }
 
   async #find(id: string): Promise<JobView | undefined> {
-    try {
-      return await requestWithReconnect(this.#following, async client => await client.jobs.get(id))
-    } catch (error) {
-      if (asNightshiftError(error).code === 'NS_E_JOB_UNKNOWN') return undefined
-      throw error
-    }
+    const job = requestWithReconnect(this.#following, async client => await client.jobs.get(id))
+    return await job.catch(ignoreCodes('NS_E_JOB_UNKNOWN'))
   }
 
   /** Large chunks first, because they cost least; small ones last, so that all workers end together. */

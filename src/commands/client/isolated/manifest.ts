@@ -1,10 +1,10 @@
-import { createHash } from 'node:crypto'
+import { hash } from 'node:crypto'
 import { basename, resolve } from 'node:path'
 import { localImageName } from '../../../runtime/images/recipes/recipe.ts'
 import type { Manifest } from '../../../model/block.ts'
 import { commandText } from '../template/replacement.ts'
 import { allowsUntrustedWorkers } from '../exposure-checks.ts'
-import type { CommandRunOptions, CommandRequest } from '../types.ts'
+import { type CommandRequest, type CommandRunOptions, hasCheckpoints } from '../types.ts'
 
 type Request = CommandRunOptions & Pick<CommandRequest, 'cwd' | 'template' | 'commands'>
 
@@ -39,10 +39,6 @@ export function comparesResults(request: CommandRunOptions): boolean {
   return allowsUntrustedWorkers(request) && request.determinism !== 'none'
 }
 
-export function hasCheckpoints({ commands }: Pick<Request, 'commands'>): boolean {
-  return commands.some(({ checkpointPatterns }) => checkpointPatterns !== undefined)
-}
-
 function checkpointConfig(intervalS: number | undefined): true | { interval: number } {
   return intervalS === undefined || { interval: Math.min(86_400, Math.max(1, intervalS)) }
 }
@@ -54,8 +50,5 @@ export function imageOf({ cwd, image }: Request): { readonly name: string; reado
   const recipeDir = resolve(cwd, image)
   const name = basename(recipeDir).replaceAll(/^\W+|\W+$/g, '') || 'map'
   // Another directory may have the same name.
-  return {
-    name: localImageName(`${name}-${createHash('sha256').update(recipeDir).digest('hex').slice(0, 8)}`),
-    recipeDir
-  }
+  return { name: localImageName(`${name}-${hash('sha256', recipeDir).slice(0, 8)}`), recipeDir }
 }

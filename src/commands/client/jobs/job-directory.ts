@@ -79,11 +79,9 @@ export class JobDirectory {
 
   /** The jobs that have a record, newest first. */
   static all(): readonly JobDirectory[] {
-    const startOf = (job: JobDirectory): number => tryStat(job.file('record.json'))?.mtimeMs ?? 0
-    const dated = jobIds()
+    return jobIds()
       .map(id => new JobDirectory(id))
-      .map(job => ({ job, at: startOf(job) }))
-    return dated
+      .map(job => ({ job, at: tryStat(job.file('record.json'))?.mtimeMs ?? 0 }))
       .filter(({ at }) => at > 0)
       .sort((a, b) => b.at - a.at)
       .map(({ job }) => job)

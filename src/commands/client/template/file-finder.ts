@@ -4,6 +4,7 @@ import { NightshiftError } from '../../../model/errors.ts'
 import { comparePaths } from '../../../model/paths.ts'
 import type { LocalFile } from '../types.ts'
 import type { Value } from './replacement.ts'
+import { orUndefined } from '../../../util/fallible.ts'
 
 /** Where isolated commands find inputs from outside the working directory. Python cannot import from this name. */
 export const FROM_OUTSIDE = 'from-outside'
@@ -193,11 +194,7 @@ function fixedPrefix(name: string): string {
 
 /** Most values are not paths, and may be too long or otherwise invalid as one. */
 function statOf(path: string, stat = statSync): Stats | undefined {
-  try {
-    return stat(path, { throwIfNoEntry: false })
-  } catch {
-    return undefined
-  }
+  return orUndefined(() => stat(path, { throwIfNoEntry: false }))
 }
 
 function localFile(path: string, hostPath: string, info: Stats): LocalFile {
@@ -224,9 +221,5 @@ function walk(root: string, depth?: number): readonly string[] {
 
 /** Names are bytes, so that a directory whose name is not UTF-8 is entered, and its matches are reported. */
 function entriesOf(directory: Buffer): readonly Dirent<Buffer>[] {
-  try {
-    return readdirSync(directory, { withFileTypes: true, encoding: 'buffer' })
-  } catch {
-    return []
-  }
+  return orUndefined(() => readdirSync(directory, { withFileTypes: true, encoding: 'buffer' })) ?? []
 }

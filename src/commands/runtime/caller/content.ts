@@ -7,6 +7,7 @@ import type { CallerSource } from './source.ts'
 import type { CallerNode } from './tree.ts'
 import type { Prefetcher } from './prefetch/prefetcher.ts'
 import { sha256Of } from '../../../fs/file-hash.ts'
+import { orUndefined } from '../../../util/fallible.ts'
 
 const MAX_READAHEAD_BLOCKS = 16
 /** A smaller file is fetched as quickly as it is compared, and a larger one takes too long to hash. */
@@ -106,11 +107,7 @@ function blockOf({ path, entry }: CallerNode, index: number): FileBlock {
 }
 
 function readIfUnchanged(bytes: Buffer, path: string, offset: number, stamp: string): boolean {
-  try {
-    return readInto(bytes, path, offset) === bytes.length && stampAt(path) === stamp
-  } catch {
-    return false
-  }
+  return orUndefined(() => readInto(bytes, path, offset) === bytes.length && stampAt(path) === stamp) === true
 }
 
 function readInto(bytes: Buffer, file: string, offset: number): number {

@@ -46,7 +46,6 @@ export interface CheckpointOptions {
   readonly maxBytes: () => number
   /** whether a signal that is about to stop the worker may have ended the task */
   readonly wasPreempted: (exitCode: number) => Promise<boolean>
-  /** passes a new checkpoint on */
   readonly onSaved: () => Promise<void>
   readonly onUnusable: (lostMs: number) => void
   readonly notify: (message: string) => void
@@ -297,10 +296,6 @@ export class Checkpointer {
 
   /** Undefined if a running task changed its files during the listing. */
   #fingerprintOf({ state }: CheckpointedRun<Ending>): string | undefined {
-    try {
-      return state && fingerprint(state())
-    } catch {
-      return undefined
-    }
+    return state && orUndefined(() => fingerprint(state()))
   }
 }

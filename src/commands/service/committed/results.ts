@@ -10,6 +10,7 @@ import { UNKNOWN_HASH } from '../../../model/pending-hash.ts'
 import { jobEnded } from '../../../model/states.ts'
 import { CommitLogReader, type LoggedFile } from './commit-log-reader.ts'
 import { changedError, readVerified, verifyCommittedFile } from './committed-file.ts'
+import { BoundedMap } from '../../../util/bounded-map.ts'
 
 /** Content is found by hash only among the jobs whose results were listed last. */
 const MAX_CACHED_LOGS = 16
@@ -32,7 +33,7 @@ interface Jobs {
 export class CommittedResults {
   readonly #jobs: Jobs
   /** least recently used first */
-  readonly #logs = new Map<string, CommitLogReader>()
+  readonly #logs = new BoundedMap<string, CommitLogReader>(MAX_CACHED_LOGS)
 
   constructor(jobs: Jobs) {
     this.#jobs = jobs
@@ -193,10 +194,7 @@ export class CommittedResults {
 
   async #log(id: string): Promise<CommitLogReader> {
     const log = this.#logs.get(id) ?? new CommitLogReader(this.#jobs.commitLogOf(id))
-    this.#logs.delete(id)
     this.#logs.set(id, log)
-    const [oldest = id] = this.#logs.keys()
-    if (this.#logs.size > MAX_CACHED_LOGS) this.#logs.delete(oldest)
     await log.update()
     return log
   }

@@ -9,6 +9,7 @@ import type { SnapshotEntry } from '../../../protocol/commands.ts'
 import { directoryEntries, isSameEntry } from '../../runtime/staging-area.ts'
 import { entryAt, listNamesIfReadable, MACHINE_DIRECTORIES, portableVersion } from '../../shared/tree.ts'
 import { yieldIfBusy } from '../../../util/yield.ts'
+import { orUndefined } from '../../../util/fallible.ts'
 
 /** Scans of more files than this take at most a tenth of the coordinator's time. */
 const MAX_UNTHROTTLED_FILES = 100
@@ -150,11 +151,7 @@ export class LiveSnapshot {
 
   #isCurrent(path: string): boolean {
     const sent = this.#sent.get(path)
-    try {
-      return sent !== undefined && isSameEntry(sent, entryAt(path))
-    } catch {
-      return false
-    }
+    return sent !== undefined && orUndefined(() => isSameEntry(sent, entryAt(path))) === true
   }
 
   #hasSameNames(directory: string): boolean {

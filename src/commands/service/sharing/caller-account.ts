@@ -1,9 +1,8 @@
 // The caller's user, as other machines need to know it.
 import { spawnSync } from 'node:child_process'
-import { accessSync, type BigIntStats, constants } from 'node:fs'
-import { orUndefined } from '../../../util/fallible.ts'
-import { osPath } from '../../../util/os-string.ts'
+import { type BigIntStats, constants } from 'node:fs'
 import { tryReadText } from '../../../util/try-read.ts'
+import { hasAccess } from '../../shared/tree.ts'
 
 const { R_OK, W_OK, X_OK } = constants
 const GETENT_TIMEOUT_MS = 2000
@@ -17,11 +16,7 @@ export function rightsOn(path: string, stats: BigIntStats): number {
   if (Number(stats.uid) === uid) return (mode >> 6) & 0o7
   // Groups and ACLs matter only where the group's bits differ from those of others.
   if (((mode >> 3) & 0o7) === (mode & 0o7)) return mode & 0o7
-  const has = (bit: number): number => {
-    accessSync(osPath(path), bit)
-    return bit
-  }
-  return [R_OK, W_OK, X_OK].reduce((rights, bit) => rights | (orUndefined(() => has(bit)) ?? 0), 0)
+  return [R_OK, W_OK, X_OK].reduce((rights, bit) => rights | (hasAccess(path, bit) ? bit : 0), 0)
 }
 
 /** By path: /etc/passwd and /etc/group with the caller's entry added, where only a directory service has that. */
