@@ -1,6 +1,6 @@
 import { readdir } from 'node:fs/promises'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { pardonForger, runWithForger } from './mixed-pool.ts'
+import { FORGER, pardonForger, runWithForger } from './mixed-pool.ts'
 import type { JobView } from '../../../src/model/job.ts'
 import { UserMachines } from '../../support/user-machines.ts'
 import { VolunteerPool } from '../../support/volunteers.ts'
@@ -10,6 +10,7 @@ import { whyNoNetworks } from '../../support/netns.ts'
 const hasNetworks = (await whyNoNetworks()) === undefined
 const SEEDS = '--partitioner lines --param partitioner.count=1 --input seeds.txt'
 const CHUNKS = 12
+const FORGERY = ['main.py', 'os.chdir(', 'state[70, 3] += 0.01\nos.chdir('] as const
 
 describe.runIf(hasNetworks && process.arch === 'x64')(
   'a simulation on volunteers whose CPUs differ, for a lab without containers',
@@ -20,14 +21,22 @@ describe.runIf(hasNetworks && process.arch === 'x64')(
     beforeAll(async () => {
       machines = await UserMachines.make()
       pool = await VolunteerPool.start(machines, '--no-containers')
-      await pool.add(['native', 'native', 'native', 'haswell', 'haswell', 'nehalem'])
+      await pool.add(['native', 'native', 'native', 'native'])
       await pool.install('test/support/ensemble')
-      await machines.output(`seq ${CHUNKS} >seeds.txt`)
     }, 900_000)
     afterAll(async () => await machines.close())
 
-    it('pays the honest ones, and catches one that changes a single value', { timeout: 900_000 }, async () => {
-      job = await runWithForger(pool, 'ensemble', SEEDS, ['main.py', 'os.chdir(', 'state[70, 3] += 0.01\nos.chdir('])
+    it('strikes one that changes a single value, if its checkers have the same CPU', { timeout: 900_000 }, async () => {
+      await machines.output('seq 101 104 >seeds.txt')
+      await runWithForger(pool, 'ensemble', SEEDS, FORGERY)
+      expect((await pool.workers()).filter(({ strikes }) => strikes > 0).map(({ name }) => name)).toEqual([FORGER])
+      await pardonForger(pool)
+    })
+
+    it('pays the honest ones, and catches that forger among other CPUs', { timeout: 900_000 }, async () => {
+      await pool.add(['haswell', 'haswell', 'nehalem'])
+      await machines.output(`seq ${CHUNKS} >seeds.txt`)
+      job = await runWithForger(pool, 'ensemble', SEEDS, FORGERY)
       await pardonForger(pool)
       expect(job.referenceRuns).toBe(0)
       expect(job.verification.differences?.[0]?.largest?.place).toMatch(/\b71\b.*\b4$/)

@@ -39,5 +39,5 @@ export async function expectHonestDifferences(pool: VolunteerPool, app: string, 
   const { strikes, verification, warnings } = await pool.run(app, `${options} --tolerance 0`)
   expect(new Set(verification.differences?.map(({ largest }) => largest?.severity))).toEqual(new Set(['near']))
   expect(strikes).toBe(0)
-  expect(warnings.join()).toMatch(/results of chunk \d+ differ/)
+  expect(warnings.join()).toMatch(/results of chunk \d+ differ.*(--tolerance|--determinism|--compare)/s)
 }
