@@ -4,7 +4,7 @@ import { passedFiles, progressReporter } from '../test/tiers/tiers.ts'
 import { failureReporter } from '../test/support/failure-reporter.ts'
 import { outcomeReporter } from '../test/tiers/skips.ts'
 import { timeReporter } from '../test/tiers/times.ts'
-import { FULL } from '../test/support/full.ts'
+import { FULL, SOAK } from '../test/support/full.ts'
 
 const {
   NIGHTSHIFT_TEST_PROGRESS: progress,
@@ -16,7 +16,9 @@ const recorders = isResumable ? [progressReporter(stage, progress)] : []
 if (outcomes !== undefined) recorders.push(outcomeReporter(outcomes))
 const passed = isResumable ? passedFiles(stage, progress) : []
 const SLOW = FULL || process.env['NIGHTSHIFT_TEST_SLOW'] === '1'
-const longerTiers = [...(FULL ? [] : ['test/**/*.full.test.ts']), ...(SLOW ? [] : ['test/**/*.slow.test.ts'])]
+const longerTiers = Object.entries({ slow: SLOW, full: FULL, soak: SOAK })
+  .filter(([, isEnabled]) => !isEnabled)
+  .map(([tier]) => `test/**/*.${tier}.test.ts`)
 
 /** Directories whose tests need no node, sandbox or system package: the quick tier. */
 const UNIT = [

@@ -6,6 +6,7 @@ const paths = args.filter(arg => /^(\.\/)?test(\/|$)/.test(arg))
 const selectsByPath = paths.length > 0 && !args.includes('--project')
 if (selectsByPath && paths.some(path => path.includes('.slow'))) process.env.NIGHTSHIFT_TEST_SLOW = '1'
 if (selectsByPath && paths.some(path => path.includes('.full'))) process.env.NIGHTSHIFT_TEST_FULL = '1'
+if (selectsByPath && paths.some(path => path.includes('.soak'))) process.env.NIGHTSHIFT_TEST_SOAK = '1'
 
 const vitest = new URL('../node_modules/vitest/vitest.mjs', import.meta.url)
 const project = selectsByPath ? [] : ['--project', 'unit']

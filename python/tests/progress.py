@@ -1,4 +1,4 @@
-"""Records each test as it passes and skips those on record, so that scripts/release can continue a run."""
+"""Records the outcome of each test and skips those that have passed, so that scripts/release can continue a run."""
 
 from pathlib import Path
 
@@ -8,17 +8,17 @@ import pytest
 class Progress:
     def __init__(self, file: Path) -> None:
         self.file = file
-        self.not_passed: set[str] = set()
+        self.outcomes: dict[str, str] = {}
 
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
-        passed = set(self.file.read_text().splitlines())
+        lines = set(self.file.read_text().splitlines())
         for item in items:
-            if item.nodeid in passed:
+            if f"passed\t{item.nodeid}" in lines:
                 item.add_marker(pytest.mark.skip("passed in an earlier run"))
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         if not report.passed:
-            self.not_passed.add(report.nodeid)
-        if report.when == "teardown" and report.nodeid not in self.not_passed:
+            self.outcomes[report.nodeid] = "failed" if report.failed or hasattr(report, "wasxfail") else "skipped"
+        if report.when == "teardown":
             with self.file.open("a") as file:
-                print(report.nodeid, file=file)
+                print(self.outcomes.get(report.nodeid, "passed"), report.nodeid, sep="\t", file=file)

@@ -11,8 +11,10 @@ const ENGINE_FILES: Readonly<Record<Exclude<Stage, 'nodes'>, RegExp>> = {
   podman: /\/(hardening|interpreters|mounts|crashes|first-thread|gpus|contract)[^/]*$/
 }
 
-export function tierOf(file: string): 'quick' | 'slow' | 'full' {
-  return (/\.(slow|full)\.test\.ts$/.exec(file)?.[1] as 'slow' | 'full' | undefined) ?? 'quick'
+const LONG_TIERS = ['slow', 'full', 'soak'] as const
+
+export function tierOf(file: string): 'quick' | (typeof LONG_TIERS)[number] {
+  return LONG_TIERS.find(tier => file.endsWith(`.${tier}.test.ts`)) ?? 'quick'
 }
 
 export function allFiles(): string[] {
@@ -22,7 +24,7 @@ export function allFiles(): string[] {
     .sort()
 }
 
-function linesOf(file: string): string[] {
+export function linesOf(file: string): string[] {
   return readFileSync(file, 'utf8').match(/^[^#\n].*/gm) ?? []
 }
 
@@ -30,9 +32,16 @@ export function ciFiles(): string[] {
   return linesOf('test/tiers/ci.txt')
 }
 
-/** Every file of a stage that the quick tier leaves out. That tier runs containers only without an engine. */
+/** The files of the soak: its own, and those of other tiers that have larger sizes or further cases under `SOAK`. */
+export function soakFiles(): string[] {
+  const grows = (file: string): boolean => /^import .*(\bSOAK\b|saved-forms)/m.test(readFileSync(file, 'utf8'))
+  return allFiles().filter(file => tierOf(file) === 'soak' || grows(file))
+}
+
+/** The slow and full files of a stage. The quick tier runs containers only without an engine, so engines get all. */
 export function filesOf(stage: Stage): string[] {
-  const files = allFiles().filter(file => stage === 'docker' || stage === 'podman' || tierOf(file) !== 'quick')
+  const tiers = stage === 'docker' || stage === 'podman' ? ['quick', 'slow', 'full'] : ['slow', 'full']
+  const files = allFiles().filter(file => tiers.includes(tierOf(file)))
   const isOfContainers = (file: string): boolean => file.startsWith('test/containers/')
   return files.filter(file =>
     stage === 'nodes' ? !isOfContainers(file) : isOfContainers(file) && ENGINE_FILES[stage].test(file)

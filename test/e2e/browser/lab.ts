@@ -1,5 +1,5 @@
 import { execFile, spawnSync } from 'node:child_process'
-import { cp, mkdir, readdir, readFile, writeFile } from 'node:fs/promises'
+import { cp, mkdir, readFile, writeFile } from 'node:fs/promises'
 import { availableParallelism } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
@@ -8,8 +8,8 @@ import { readBlockWithPackages } from '../../../src/data/blocks/python-packages.
 import type { JobView } from '../../../src/model/job.ts'
 import { until } from '../../support/command.ts'
 import { whyNoNetworks } from '../../support/netns.ts'
+import { packageFile } from '../../support/package.ts'
 import { UserMachines } from '../../support/user-machines.ts'
-import { ROOT } from '../../upgrade/releases.ts'
 import type { Browser, BrowserHost } from './browser.ts'
 import { openChromium } from './chromium.ts'
 import { openFirefox } from './firefox.ts'
@@ -28,10 +28,7 @@ export async function canBrowse(...programs: readonly string[]): Promise<boolean
 
 /** Installs the package as a user would, and returns its directory. */
 export async function installPackage(dir: string): Promise<string> {
-  // Skip the prepack build, because other tests are using dist/.
-  await run('npm', ['pack', '--ignore-scripts', '--silent', '--pack-destination', dir], { cwd: ROOT })
-  const [release = ''] = await readdir(dir)
-  const install = ['install', '--global', '--ignore-scripts', '--offline', '--prefix', 'prefix', `./${release}`]
+  const install = ['install', '--global', '--ignore-scripts', '--offline', '--prefix', 'prefix', await packageFile(dir)]
   await run('npm', install, { cwd: dir })
   return join(dir, 'prefix/lib/node_modules/nightshift')
 }

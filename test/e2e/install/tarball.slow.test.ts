@@ -7,6 +7,7 @@ import { promisify } from 'node:util'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { cacheDirectory } from '../../../src/util/paths.ts'
 import { whyNoNetworks } from '../../support/netns.ts'
+import { packageFile } from '../../support/package.ts'
 import { followTutorial } from './tutorial.ts'
 
 const run = promisify(execFile)
@@ -27,10 +28,7 @@ let installWarnings: string
 
 beforeAll(async () => {
   folder = await mkdtemp(join(tmpdir(), 'nightshift-install-'))
-  // Skip the prepack build, because other tests are using dist/.
-  await run('node', ['scripts/types.mjs'])
-  await run('npm', ['pack', '--ignore-scripts', '--silent', '--pack-destination', folder])
-  const [release = ''] = await readdir(folder)
+  const release = await packageFile(folder)
   const programs = await onlyPrograms(join(folder, 'programs'))
   env = {
     HOME: folder,
@@ -38,7 +36,7 @@ beforeAll(async () => {
     NIGHTSHIFT_CACHE: cacheDirectory(),
     DOCKER_HOST: 'none'
   }
-  const install = `npm install --global --ignore-scripts --offline --no-fund --prefix prefix ./${release}`
+  const install = `npm install --global --ignore-scripts --offline --no-fund --prefix prefix ${release}`
   installWarnings = (await run('sh', ['-c', install], { cwd: folder, env })).stderr
   installed = join(folder, 'prefix/lib/node_modules/nightshift')
 }, 900_000)
