@@ -109,17 +109,16 @@ describe('owner controls', () => {
   })
 
   it('pause --release hands the chunk to another worker without a strike', async () => {
-    const other = await start('worker', 'other', [
-      ...coordinator.addresses.flatMap(address => ['--peer', address]),
-      '--slots',
-      '1',
-      '--price-level',
-      '1200'
-    ])
     const id = await submit(1)
     await waitForTask()
     const { stdout } = await run(process.execPath, [MAIN, 'node', 'pause', '1h', '--release', '--data', worker.dataDir])
     expect(stdout).toMatch(/suspended, until .* \(in (59 min|1 h)/)
+    // it joins only now, so that it cannot win the first auction
+    const other = await start(
+      'worker',
+      'other',
+      coordinator.addresses.flatMap(address => ['--peer', address])
+    )
     const job = (await jobs.waitFor(id, ended, 240_000)) as { state: string }
     expect(job.state).toBe('COMPLETED')
     const { machines: views } = (await jobs.call('GET', '/v1/computing/machines')) as {
