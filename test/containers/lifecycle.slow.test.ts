@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
+import { containerAppDir } from '../../src/runtime/containers/image-app-dir.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { Api, ended, type StartedNode, startNode } from '../support/nodes.ts'
 import { containersOf, openRig, type Rig, SOCKET, CONTAINER_SKIP_REASON } from './support/engine.ts'
@@ -113,6 +114,15 @@ describe.skipIf(CONTAINER_SKIP_REASON !== undefined)('container lifecycle', () =
     expect((await task).outcome).toMatchObject({ ok: false, code: 'CANCELLED' })
     expect(await containersOf(await short.engine(), 'nightshift.task')).toBe(0)
     await short.close()
+  })
+
+  it("stops listing an image's /app when its task is cancelled", async () => {
+    const withApp = makeImage([await busyboxLayer(), await tar([{ name: 'app/own', content: 'own' }])])
+    expect((await rig.run(withApp, 'true')).outcome.ok).toBe(true)
+    const Image = `localhost/nightshift/image:${withApp.image.config.sha256}`
+    const probe = await (await rig.engine()).api.createContainer({ Image, Cmd: ['true'] })
+    onTestFinished(async () => await probe.remove())
+    await expect(containerAppDir(probe, AbortSignal.abort())).rejects.toMatchObject({ code: 'ABORT_ERR' })
   })
 
   it('the next container is made while the current one runs', async () => {

@@ -1,5 +1,6 @@
 import { lstat, opendir, readlink } from 'node:fs/promises'
 import { join, posix } from 'node:path'
+import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import type Docker from 'dockerode'
 import type { Header } from 'tar-stream'
@@ -69,10 +70,15 @@ export async function containerAppDir(container: Docker.Container, signal: Abort
     content.on('error', () => undefined)
     content.on('end', next).resume()
   })
+  let archive: Readable | undefined
   try {
-    await pipeline(await container.getArchive({ path: APP_DIR }), reader, { signal })
+    archive = (await container.getArchive({ path: APP_DIR })) as Readable
+    // In Node 26, an aborted pipeline from an HTTP response straight into tar-stream never settles.
+    await pipeline(Readable.from(archive), reader, { signal })
   } catch (error) {
     if (statusOf(error) !== 404) throw error
+  } finally {
+    archive?.destroy()
   }
   return listing.at(APP_DIR)
 }
