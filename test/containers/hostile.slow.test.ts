@@ -6,13 +6,13 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
-import { FULL } from '../support/full.ts'
+import { SOAK } from '../support/full.ts'
 import { HAS_ENGINE, openRig, type Rig, CONTAINER_SKIP_REASON } from './support/engine.ts'
 import { busyboxLayer, makeImage, tar, type TestImage } from './support/image.ts'
 
 const MIB = 1024 * 1024
 const root = process.getuid?.() === 0
-const FLOOD_MIB = FULL ? 1024 : 16
+const FLOOD_MIB = SOAK ? 1024 : 128
 
 describe.skipIf(CONTAINER_SKIP_REASON !== undefined)('hostile apps', () => {
   let rig: Rig
