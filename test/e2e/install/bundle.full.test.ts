@@ -1,6 +1,6 @@
-import { mkdtemp, rm } from 'node:fs/promises'
+import { chmod, copyFile, mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import type { ServedWorkerStatus } from '../../../src/api/worker.ts'
 import type { JobView } from '../../../src/model/job.ts'
@@ -12,6 +12,16 @@ import { canBrowse, installPackage, WebLab } from '../browser/lab.ts'
 const LATER = '99.0.0'
 const COMMAND = '~/.local/bin/nightshift'
 
+/** Gives the lab the bundle that scripts/release has built. In other runs, the lab makes one. */
+async function bundleOf(lab: WebLab): Promise<string> {
+  const released = process.env['NIGHTSHIFT_TEST_BUNDLE']
+  if (released === undefined) return (await lab.json<{ file: string }>('bundle')).file
+  const file = lab.machines.path(basename(released))
+  await copyFile(released, file)
+  await chmod(file, 0o644)
+  return file
+}
+
 describe.runIf(await canBrowse('chromium', 'curl'))('a volunteer without root or Node', () => {
   it("follows the page's lines, is paid, upgrades and uninstalls", async () => {
     const dir = await mkdtemp(join(tmpdir(), 'nightshift-install-'))
@@ -19,7 +29,7 @@ describe.runIf(await canBrowse('chromium', 'curl'))('a volunteer without root or
     const lab = await WebLab.start(await installPackage(dir))
     onTestFinished(async () => await lab.close())
     const { machines } = lab
-    const { file } = await lab.json<{ file: string }>('bundle')
+    const file = await bundleOf(lab)
     await lab.json(`page download ${file}`)
     await lab.addApp('behaviour', 'behaviour.py')
 
