@@ -108,7 +108,7 @@ it('gives a GPU to one command at a time, although two tasks of a step see it', 
 it('fails a command that exceeds --disk, and goes on with the next', async () => {
   await expectOutput(
     `worker --disk 100Mi --cores 1 >/dev/null &
-    await '[ "$(machines .slots)" = [1] ]'
+    await '[ "$(machines .connected)" = [true] ]'
     map --retries 1 'head -c {} /dev/zero >big; sleep 250' ::: 95M 2>&1 | grep -om1 'scratch space'
     map 'sleep 2; echo {}' ::: next
     kill %1; wait; await '[ "$(machines .name)" = [] ]'`,
