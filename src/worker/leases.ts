@@ -163,10 +163,6 @@ const MAX_USERS = LIMITS.unpaidUsers
 /** Higher for a key that has paid, so that non-paying keys behind the same relay cannot lock it out. */
 const MAX_USERS_IF_PAID = 3 * MAX_USERS
 
-/**
- * Memory for the file lists of all unsettled results. A task can write 100,000 empty files; every list is persisted,
- * and all can be requested, decided or recalled in one turn.
- */
 /** Fraction of file list memory or disk above which a coordinator is asked to settle. */
 const SETTLE_THRESHOLD = 1 / 8
 
@@ -259,6 +255,7 @@ function newLeaseProblem(
   if ((others >= maxUsers || otherMembers >= MAX_USERS) && coordinatorPolicy(state, peer).enforcesQuotas)
     return reason('BUSY', `${others} other users or coordinators of its host have work here that is not paid yet`)
   // the other half is reserved for running tasks
+  // A task can write 100,000 empty files. Every list is persisted, and all can be decided or recalled in one turn.
   if (!fileListFits(turn, tenant, 0, LIMITS.keptFileListBytes / 2))
     return reason('BUSY', 'the file lists of its unsettled results exceed the memory quota')
   const [queued, maxQueued] = [waiting.used(charged), state.config.slots * MAX_QUEUED_PER_SLOT]
