@@ -1,7 +1,7 @@
 import { existsSync, realpathSync } from 'node:fs'
 import { chmod, chown, mkdir, mkdtemp, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
-import { basename, join } from 'node:path'
+import { basename, join, resolve } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { removeTree } from '../../src/fs/remove-tree.ts'
 import { CHECKOUT, outputOf, renderChart } from '../support/helm-chart.ts'
@@ -12,9 +12,9 @@ const IMAGE = process.env['NIGHTSHIFT_TEST_IMAGE']
 const HOST_MOUNTS = [
   ...['/usr', '/bin', '/lib', '/lib64', '/etc/alternatives'].filter(existsSync).map(path => `${path}:${path}`),
   ...['dist', 'node_modules', 'package.json'].map(name => `${realpathSync(CHECKOUT + name)}:/app/${name}`),
-  `${process.execPath}:/app/node`
+  `${resolve(process.execPath, '../..')}:/node`
 ].map(mount => `--volume=${mount}:ro`)
-const NODE = IMAGE === undefined ? '/app/node' : 'node'
+const NODE = IMAGE === undefined ? '/node/bin/node' : 'node'
 const CLI = IMAGE === undefined ? [NODE, '/app/dist/cli/main.js'] : ['nightshift']
 const SERVICE = 'demo.batch.svc'
 const SLOWLY = { interval: 2000, timeout: 200_000 }

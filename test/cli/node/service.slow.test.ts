@@ -1,6 +1,6 @@
 import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
-import { chmod, copyFile, mkdir, readFile, stat, writeFile } from 'node:fs/promises'
+import { chmod, mkdir, readFile, stat, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { dirname, join } from 'node:path'
@@ -14,6 +14,7 @@ import {
   type ServiceSpec,
   systemdUnit
 } from '../../../src/cluster/service/unit-files.ts'
+import { copyOfNode } from '../../support/node-copy.ts'
 import { folder } from '../../support/folder.ts'
 
 const run = promisify(execFile)
@@ -226,9 +227,8 @@ exit 0
 
   it('rejects an executable under a sticky directory, which others could recreate after a reboot', async () => {
     const { dir, env } = await fakeSystemd('failed failed 0 0')
-    const node = join(await folder(), 'node')
+    const node = await copyOfNode(await folder())
     await chmod(dirname(node), 0o1777)
-    await copyFile(process.execPath, node)
     const options = { env: { ...process.env, ...env, NIGHTSHIFT_TEAM_FOLDERS: '' } }
     await expect(run(node, [MAIN, 'service', 'install', 'worker'], options)).rejects.toThrow('NS_E_PATH_UNSAFE')
     expect(existsSync(join(dir, 'systemd'))).toBe(false)

@@ -1,6 +1,8 @@
 import { execFileSync } from 'node:child_process'
+import { rm } from 'node:fs/promises'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { whyNoNetworks } from '../../support/netns.ts'
+import { copyOfNode } from '../../support/node-copy.ts'
 import { UserMachines } from '../../support/user-machines.ts'
 
 // scripts/test-guest repeats some of this under a real systemd.
@@ -19,12 +21,13 @@ describe.runIf((await whyNoNetworks()) === undefined)('a machine', () => {
   afterEach(async () => await machines.close())
 
   it('says that the Node of its nodes is gone, with a remedy that works', async () => {
-    await machines.output(
-      'mkdir old; cp "$(command -v node)" old; PATH=~/old:$PATH nightshift up; rm -r old; nightshift app new hello; seq 9 >in'
-    )
+    await copyOfNode(machines.path('old'))
+    await machines.output('PATH=~/old/bin:$PATH nightshift up')
+    await rm(machines.path('old'), { recursive: true })
+    await machines.output('nightshift app new hello; seq 9 >in')
     expect((await machines.run('nightshift doctor --no-self-tests')).stdout).toContain('NODE_GONE')
     for (const command of ['status', 'up', 'job run --app hello --partitioner lines --input in --out out --timeout 60'])
-      expect((await machines.run(`nightshift ${command}`)).stderr).toMatch(/gone: .*old\/node[^]*nightshift down/)
+      expect((await machines.run(`nightshift ${command}`)).stderr).toMatch(/gone: .*old\/bin\/node[^]*nightshift down/)
     expect(await machines.output('nightshift down >&2; nightshift up >&2; nightshift map echo ::: a')).toBe('a\n')
   })
 
