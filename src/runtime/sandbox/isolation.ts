@@ -1,6 +1,5 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { Writable } from 'node:stream'
 import { errorMessage } from '../../model/errors.ts'
@@ -209,9 +208,17 @@ async function nodeFlags(readable: readonly string[]): Promise<string[]> {
 const nodeLibraries = cachedProbe<readonly string[]>(() =>
   runFile('ldd', [process.execPath]).then(
     ({ stdout }) => [...stdout.matchAll(/(?:=> |^\s+)(\/\S+) \(0x/gm)].map(match => match[1] ?? ''),
-    () => ['/lib', '/lib64', '/usr/lib'].filter(path => existsSync(path))
+    loadedLibraries
   )
 )
+
+/** For a machine without ldd. The bundle's Node has libraries outside the system's directories. */
+function loadedLibraries(): readonly string[] {
+  // a report would otherwise look up the name of each socket's peer
+  const report = Object.assign(process.report, { excludeNetwork: true })
+  const { sharedObjects } = report.getReport() as { sharedObjects: readonly string[] }
+  return sharedObjects.filter(path => path.startsWith('/') && !path.endsWith('.node'))
+}
 
 /** Some distributions, such as Debian, ship required Node builtins as external files. */
 function nodeScripts(): readonly string[] {
