@@ -134,8 +134,8 @@ print('shared', libc.shmget(0, 4096, 0o600), libc.msgget(0, 0o600), libc.semget(
 `
 
 /** Runs JavaScript in the sandbox of a runner and returns what it prints. */
-async function runScript(isolation: RunnerIsolation, script: string): Promise<string> {
-  const command = await sandboxCommand({ kind: 'python-runner', isolation })
+async function runScript(isolation: RunnerIsolation, script: string, nodeFlags: string[] = []): Promise<string> {
+  const command = await sandboxCommand({ kind: 'python-runner', isolation, nodeFlags })
   const entry = command.args.findIndex(arg => arg.endsWith('python-runner.js'))
   const child = spawn(command.file, [...command.args.slice(0, entry), '-e', script], {
     env: command.env,
@@ -294,7 +294,9 @@ describe.each(isolations)('a hostile Python app under isolation %s', isolation =
 
   it.runIf(isolation === 'namespaces')('may not open a socket at all, even as JavaScript in the runner', async () => {
     const script = `require('net').connect('/nowhere').on('error', error => console.log(error.code))`
-    expect((await runScript(isolation, script)).trim()).toBe('ENOSYS')
+    // from Node 25 on, the permission model would refuse before the seccomp filter does
+    const flags = ['--allow-net'].filter(flag => process.allowedNodeEnvironmentFlags.has(flag))
+    expect((await runScript(isolation, script, flags)).trim()).toBe('ENOSYS')
   })
 
   it('cannot evade its timeout with deep paths while input is pending', async () => {

@@ -14,11 +14,10 @@ it('a node logs and survives uncaught library errors', async () => {
 })
 
 it('library console output goes through the rate-limited log', async () => {
-  const node = await startNode('coordinator', `${await folder({})}/data`, [])
+  const dir = await folder({ 'library.mjs': `process.on('SIGUSR2', () => console.error('Failed to %s', 'parse'))` })
+  const node = await startNode('coordinator', `${dir}/data`, [], { NODE_OPTIONS: `--import=${dir}/library.mjs` })
   onTestFinished(async () => await node.stop())
-  // The S3 SDK prints an unparsable URL twice per request.
-  const dataSource = { dataSourceDescriptor: 's3', params: { bucketName: 'xn--a' } }
-  await (await Api.of(node.dataDir)).request('POST', '/v1/computing/datasource/test', { dataSource })
-  await vi.waitFor(() => expect(node.log()).toContain('Failed to construct URL'))
-  expect(node.log()).toContain('"msg":"Failed to construct URL')
+  node.process.kill('SIGUSR2')
+  await vi.waitFor(() => expect(node.log()).toContain('Failed to parse'))
+  expect(node.log()).toContain('"msg":"Failed to parse"')
 })
