@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { crashRig } from '../support/crash.ts'
 import { Api } from '../support/nodes.ts'
 
-/** Kills at each step of a chunk's life are in crash.full.test.ts. */
+/** Kills at each step of a chunk's life are in crash.soak.test.ts. */
 describe('kill -9 of coordinator and workers at once', () => {
   it('recovers without rerunning finished chunks', async () => {
     const rig = await crashRig()

@@ -6,7 +6,7 @@ export const STAGES = ['nodes', 'none', 'docker', 'podman'] as const
 export type Stage = (typeof STAGES)[number]
 
 const ENGINE_FILES: Readonly<Record<Exclude<Stage, 'nodes'>, RegExp>> = {
-  none: /\/(warm|hostile|crashes)[^/]*$/,
+  none: /\/(warm|hostile|crashes|held-end)[^/]*$/,
   docker: /./,
   podman: /\/(hardening|interpreters|mounts|crashes|first-thread|gpus|contract)[^/]*$/
 }
