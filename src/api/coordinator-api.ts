@@ -74,7 +74,6 @@ declare module 'fastify' {
   }
 }
 
-/** An OpenAPI tag and the functions that register its routes. */
 type Group = readonly [tag: string, ...((server: Routes, service: NodeService) => void)[]]
 const COMPUTING: readonly Group[] = [
   // ByteNite clients also read the balance here.
@@ -164,7 +163,6 @@ export function createCoordinatorApi(service: NodeService, options: ApiOptions):
   return server
 }
 
-/** The dashboard and the API's documentation. */
 function addPages(server: FastifyInstance): void {
   server.register(swagger, { openapi: OPENAPI_DOCUMENT })
   server.register(files, { root: join(PACKAGE_ROOT, 'dist/static/docs'), prefix: '/docs/' })

@@ -77,7 +77,6 @@ async function isLogin({ url, pid = 0, boot }: Endpoint): Promise<boolean> {
   return login !== undefined && new URL(url).port === new URL(login.url).port
 }
 
-/** Reads the endpoint saved by `nightshift login`. */
 export async function readLogin(): Promise<Endpoint | undefined> {
   return await endpointIn(configDirectory())
 }

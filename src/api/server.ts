@@ -211,7 +211,6 @@ function validatorCompiler(role: Role): (route: { schema: unknown }) => Validate
   }
 }
 
-/** Whether the URL is a dashboard asset or part of the API documentation. */
 export const isPublicAsset = (url: string): boolean => url.startsWith('/docs') || url.startsWith('/assets/')
 
 export const needsNoToken = ({ url, is404, routeOptions }: FastifyRequest): boolean =>
@@ -262,7 +261,6 @@ export async function requireLocalHostHeader({ headers }: FastifyRequest): Promi
   })
 }
 
-/** Requires the local token or a dashboard session. */
 export function requireLocalToken(server: FastifyInstance, token: string, page: DashboardAccess): void {
   server.addHook('onRequest', async request => {
     if (isSameToken(credentialOf(request), token)) return

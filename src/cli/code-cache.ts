@@ -21,7 +21,6 @@ export class CachedLoader {
     this.#require = createRequire(join(dist, 'index.js'))
   }
 
-  /** The exports of a file, by its absolute path. */
   load(file: string): unknown {
     const loaded = this.#modules.get(file)
     if (loaded !== undefined) return loaded.exports

@@ -22,12 +22,10 @@ export function withOutput(command: Command): Command {
   return command.addOption(new Option('--output <format>', 'output format').choices(['table', 'json']).default('table'))
 }
 
-/** Adds the option that selects a coordinator. */
 export function withCoordinator(command: Command): Command {
   return command.option('--data <dir>', 'data directory of the coordinator')
 }
 
-/** Returns a function that adds subcommands which talk to a coordinator. */
 export function coordinatorCommands(parent: Command): (spec: string, description: string) => Command {
   return (spec, description) => withCoordinator(addCommand(parent, spec, description))
 }
@@ -66,7 +64,6 @@ export function parseDurationOption(text: string): number {
   throw new InvalidArgumentError('It must be a length of time, like 30m, 2h or 30d.')
 }
 
-/** Collects the values of an option that may be repeated. */
 export function repeatable(value: string, before: readonly string[] | undefined): readonly string[] {
   return [...(before ?? []), value]
 }

@@ -8,7 +8,6 @@ import { fullVersion } from '../util/program-files.ts'
 import type { Run } from './options.ts'
 import { escapeControls, EXIT, printError, printJson, suggestDataOption } from './output.ts'
 
-/** A module that implements one top-level command. */
 interface CommandModule {
   readonly define: (command: Command, run: Run, argv: readonly string[]) => void
 }

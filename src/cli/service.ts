@@ -108,7 +108,6 @@ async function installRole(role: ServiceRole, given: readonly string[], command:
   return report(command, role, outcome, { file, changed, linger: await isLingering() })
 }
 
-/** Prints the outcome of a start and returns the exit code. */
 function report(command: CommandOptions, role: ServiceRole, outcome: StartOutcome, more: object = {}): number {
   const log = `"nightshift service logs ${role}" shows its log`
   const lines =

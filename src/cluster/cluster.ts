@@ -124,7 +124,6 @@ export async function clusterStop({ workers, coordinator }: Cluster): Promise<vo
   await stopNodes([...workers, coordinator])
 }
 
-/** Stops a cluster and deletes its data. */
 export async function clusterDown(cluster: Cluster): Promise<void> {
   await clusterStop(cluster)
   await removeClusterDirectory(cluster.dir)
@@ -279,7 +278,6 @@ const FAULTS: Partial<Record<BehaviourName, WorkerFaults>> = {
   slow: { slowMs: 2000 }
 }
 
-/** The hidden flag that enables a behaviour. */
 export function flagsOf(behaviour: BehaviourName): readonly string[] {
   const faults = FAULTS[behaviour]
   return faults === undefined ? [] : ['--faults', JSON.stringify(faults)]

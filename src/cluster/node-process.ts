@@ -225,7 +225,6 @@ export async function stopBackgroundNode(role: Role, dataDir: string): Promise<b
   return true
 }
 
-/** Stops the node on this data directory, whatever its role, and returns that role. */
 export async function stopNodeAt(dataDir: string): Promise<Role | undefined> {
   const pid = (await readEndpoint(dataDir).catch(() => undefined))?.pid
   const isWorker = pid !== undefined && (await argvOf(pid)).includes('worker')

@@ -140,7 +140,6 @@ export async function setUnsandboxed(isAllowed: boolean): Promise<void> {
   await writeFile(unisolatedMark(machineRoot()), '', { mode: 0o600 })
 }
 
-/** Creates a join code for the local coordinator. */
 export async function newJoinCode(lifeMs?: number): Promise<{ readonly code: string; readonly endsAt: number }> {
   const endpoint = await runningNode('coordinator', dataDirectory('coordinator'))
   if (endpoint === undefined)

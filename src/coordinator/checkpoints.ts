@@ -82,7 +82,6 @@ export function dropCheckpoint(turn: Turn, job: Job, chunk: Chunk): void {
   turn.saveChunk(job, chunk)
 }
 
-/** Drops the checkpoints of workers that are no longer trusted. */
 export function dropCheckpointsOf(turn: Turn, workers: readonly string[]): void {
   for (const job of turn.state.openJobs)
     for (const chunk of chunksAt(job, [...job.active, ...job.needsAttempt]))

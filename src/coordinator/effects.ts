@@ -4,7 +4,6 @@ import type { BlobRef } from '../model/services.ts'
 import type { AttemptId } from '../model/task.ts'
 import type { BackPayClaim } from './state.ts'
 
-/** A result to be checked, and the workers that have it. */
 export interface ResultToCheck {
   readonly value: string
   readonly files: readonly FileRef[]

@@ -102,7 +102,6 @@ export type CoordinatorEvent =
       readonly kind: 'top-up'
       readonly user: string
       readonly amount: bigint
-      /** idempotency key */
       readonly key?: string
       readonly note?: string
     }

@@ -14,7 +14,6 @@ import type { Block, Manifest } from '../model/block.ts'
 import { jobEnded } from '../model/states.ts'
 import { closeAdoption, openAttempts } from './attempt.ts'
 
-/** The app that replaces a job's app in an update or a retry. */
 export interface ReplacementApp extends EarlierApp {
   /** its task spec; absent until the job is partitioned */
   readonly task?: BlobRef

@@ -144,7 +144,6 @@ function skipReused(job: Job): void {
   while (job.reusedAhead.has(job.freshFrom)) setMember(job.reusedAhead, writable(job).freshFrom++, false)
 }
 
-/** Rebuilds the indexes of a job from the states of its chunks. */
 export function indexChunks(job: Job): void {
   for (const index of [job.needsAttempt, job.active, job.late, job.reusedAhead]) clear(index)
   const chunks = Object.values(job.chunks)

@@ -12,7 +12,6 @@ export function ranUnderEarlierRules({ machineClass }: Attempt): boolean {
   return machineClass !== '' && machineClass?.includes('docker=') !== true
 }
 
-/** One of the job's apps, as the coordinator runs it. */
 export function appUnderJobRules(app: Block, { hasEarlierRules }: JobRecord): Block {
   if (hasEarlierRules !== true) return app
   const config = { ...app.manifest.platform_config, rules: EARLIER_RULES } as const

@@ -392,7 +392,6 @@ export interface Sighting {
   readonly rule?: CompareRule
 }
 
-/** How a worker's runs ended in one job. */
 export interface WorkerTally {
   results: number
   /** of the results that were compared */
@@ -535,7 +534,6 @@ export interface LiveState {
   isTooLargeHere?: true
   /** chunks queued for a reference run between the scans of a large pool */
   readonly referenceQueue: Set<number>
-  /** a worker has committed to a result */
   hasResult?: true
   earlyFailure?: EarlyFailure
   /** by worker */

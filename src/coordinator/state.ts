@@ -274,7 +274,6 @@ export interface AwaitedFiles {
 // A monthly limit caps what all of a user's jobs may draw in a calendar month, net of refunds. It is enforced per
 // lease, so concurrent jobs cannot exceed it.
 
-/** A user's monthly spending and limit. */
 export interface Spending {
   /** per calendar month, units; unset: no limit */
   readonly limit?: bigint

@@ -27,7 +27,6 @@ export function newWorker(peer: string, connected: boolean): WorkerView {
   }
 }
 
-/** A worker's concurrency for this coordinator. */
 export function slotsOf({ offer }: WorkerView): number {
   return Math.max(1, offer?.slotsTotal ?? 1)
 }

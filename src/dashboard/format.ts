@@ -108,7 +108,6 @@ const JOB_LABELS: Readonly<Record<string, readonly [word: string, tone: Tone]>> 
 
 export const stateOf = ({ run }: Pick<ListedJob, 'run'>): string => run?.state ?? 'DRAFT'
 
-/** What a job's badge depends on. */
 export interface JobStatus {
   readonly run: Pick<JobView, 'state' | 'reason' | 'isPaused'> | null
 }

@@ -50,7 +50,6 @@ export const useChunkSteps = (): ChunkSteps => useSyncExternalStore(subscribe, (
 /** Whether several machines have this name. */
 export const isSharedName = (name: string): boolean => (nameCounts.get(name) ?? 0) > 1
 
-/** A fetched job merged with its live updates. */
 export function useLiveJob(fetched: ListedJob | undefined): ListedJob | undefined {
   const { jobs } = useLiveState()
   return fetched === undefined ? undefined : { ...fetched, ...jobs.get(fetched.id) }

@@ -44,7 +44,6 @@ async function resolveSystemSymlinks(named: string): Promise<string> {
   return join(await realpath(start).catch(() => start), path.slice(start.length))
 }
 
-/** The error for an output path that a symlink redirects to a disallowed location. */
 export function symlinkRedirectError(named: string, resolved: string): NightshiftError {
   return new NightshiftError('NS_E_PATH_UNSAFE', `${named} leads to ${resolved} by a link`, {
     remedy: 'specify the target path directly if this is intended'

@@ -88,7 +88,6 @@ export class LazyWrite<T> implements Write {
   }
 }
 
-/** A single value in the database. */
 export class StoredValue<T> {
   readonly key: string
 

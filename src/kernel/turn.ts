@@ -20,7 +20,6 @@ export type NodeEvent =
   | { readonly kind: 'peer-down'; readonly peer: string }
   | { readonly kind: 'message'; readonly peer: string; readonly message: Message }
 
-/** A line for the node's log. */
 export interface LogNote {
   readonly kind: 'note'
   readonly level: 'info' | 'warn'
@@ -109,7 +108,6 @@ export class DelayedMessages {
     return this.#waiting.get(peer)?.results ?? 0
   }
 
-  /** peers with waiting messages */
   peers(): readonly string[] {
     return [...this.#waiting.keys()]
   }

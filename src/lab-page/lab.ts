@@ -18,7 +18,6 @@ export function showLabFigures(lab: LabView, own: TabTotals): void {
   ])
 }
 
-/** Shows the lab, its progress and its rankings. */
 export function showLab(lab: LabView): void {
   setPicture('picture', lab.picture && `/picture?v=${lab.picture.sha256}`, lab.picture?.title ?? '')
   setChildren(byId('news-items'), (lab.news ?? []).map(newsItem), byId('news'))

@@ -64,7 +64,6 @@ function withoutAlias(value: unknown): unknown {
   return alias === checkpoint.balancesHash ? checkpoint : value
 }
 
-/** The hash of the balances that a checkpoint signs. */
 export function signedBalances(checkpoint: Checkpoint): string {
   return 'accountsRoot' in checkpoint ? checkpoint.accountsRoot : checkpoint.balancesHash
 }

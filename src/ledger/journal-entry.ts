@@ -22,7 +22,6 @@ export type Transfer = { readonly ref: TransferRef } & (
 
 /** An atomic group of transfers. */
 export interface Booking {
-  /** idempotency key */
   readonly key: string
   readonly at: number
   readonly incarnation: number

@@ -40,7 +40,6 @@ export interface LedgerState extends LedgerBalances {
    * drops all but client-supplied keys, since stored state then shows that the booking was applied.
    */
   readonly keys: ReadonlyMap<string, number>
-  /** time of the last entry */
   readonly lastAt: number
   /** the latest ones, oldest first */
   readonly checkpoints: readonly Checkpoint[]

@@ -183,7 +183,6 @@ export function sourceOf(values: ReadonlyMap<string, string>): LedgerSource {
   }
 }
 
-/** The result of replaying a journal. */
 export interface Replayed extends Pick<LedgerState, 'head' | 'accounts' | 'holds' | 'keys' | 'lastAt'> {
   readonly entries: number
   readonly totals: LedgerTotals

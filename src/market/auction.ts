@@ -65,7 +65,6 @@ export function addRefusal(round: Round, worker: string, why: Reason): void {
   if (round.waiting.delete(worker)) round.refusals.set(worker, why)
 }
 
-/** Withdraws a worker's invitation and bid. */
 export function removeBidder(round: Round, worker: string): void {
   round.waiting.delete(worker)
   round.bids.delete(worker)

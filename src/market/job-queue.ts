@@ -69,7 +69,6 @@ export class JobQueue {
     return this.#owedTo(user) >= runMs
   }
 
-  /** The job that gets the next lease. */
   next<T extends WaitingJob>(queue: readonly T[]): T | undefined {
     const [owed] = queue.filter(job => this.#isOwed(job)).sort((a, b) => this.#owedTo(b.user) - this.#owedTo(a.user))
     if (owed !== undefined) return owed

@@ -13,7 +13,6 @@ export interface CommittedFile {
   readonly sha256?: string | undefined
 }
 
-/** How a command ended. */
 export interface CommittedOutcome {
   /** identifies the command and its standard input */
   readonly key: string

@@ -2,7 +2,6 @@ import { type Reason, reason } from './reasons.ts'
 
 /** Programs and modules available to the owner's host apps. */
 export interface MachineTools {
-  /** names of programs */
   readonly programs: ReadonlySet<string>
   /** modules that its Python can import */
   readonly pythonModules: ReadonlySet<string>

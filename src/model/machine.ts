@@ -192,12 +192,10 @@ export type ImagePart = Static<typeof ImagePartSchema>
 export type Image = Static<typeof ImageSchema>
 export type ImageVariant = Static<typeof ImageVariantSchema>
 
-/** The blobs of an image and of all its variants. */
 export function imageParts(image: Image): readonly ImagePart[] {
   return [image, ...(image.variants ?? [])].flatMap(({ config, layers }) => [config, ...layers])
 }
 
-/** The image that a machine of this OCI architecture runs. */
 export function imageFor({ variants, ...image }: Image, architecture: string): Image {
   return { ...image, ...variants?.find(variant => variant.architecture === architecture) }
 }

@@ -41,7 +41,6 @@ export function dropsLines({ format = '' }: Difference): boolean {
   return Object.hasOwn(LINE_FILTERS, format)
 }
 
-/** The settings that a proposal gives a job. */
 export interface ProposedSettings {
   readonly check?: string[] | undefined
   readonly determinism?: 'bitwise' | 'class' | 'fuzzy' | undefined

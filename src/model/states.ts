@@ -111,7 +111,6 @@ export function attemptIsOpen(state: AttemptState): boolean {
   return attemptIsLive(state) || state === 'REVEALED' || state === 'VERIFIED'
 }
 
-/** The states each state may move to. */
 type Transitions<S extends string> = Readonly<Record<S, readonly S[]>>
 
 /**

@@ -110,7 +110,6 @@ export interface TabDownloads {
   readonly refused: number
 }
 
-/** The picture in a task's result. */
 export interface ResultPreview {
   readonly app: string
   readonly chunk: number

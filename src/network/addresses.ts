@@ -13,7 +13,6 @@ export interface DialAddress {
   readonly port: number
 }
 
-/** Where an IP address is reachable from. */
 type Scope = 'loopback' | 'private' | 'public'
 
 /** The endpoint of an `/ip4|ip6/…/tcp/…` address; undefined for DNS names, other transports and port 0. */
@@ -150,7 +149,6 @@ export function isRelayed(address: Multiaddr): boolean {
   return address.getComponents().some(({ name }) => name === 'p2p-circuit')
 }
 
-/** The id of the destination peer. */
 export function peerOf(address: Multiaddr): string | undefined {
   return address.getComponents().findLast(component => component.name === 'p2p')?.value
 }

@@ -168,7 +168,6 @@ function requestPiece({ stream }: BlobStream, ref: BlobRef, piece: number): void
   stream.send(framed(BlobRequest.encode({ sha256: new Uint8Array(Buffer.from(ref.sha256, 'hex')), offset, length })))
 }
 
-/** Reads the reply header that precedes a piece. */
 async function readPieceLength(
   { reader }: BlobStream,
   peer: string,

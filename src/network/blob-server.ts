@@ -26,7 +26,6 @@ export const STREAM_IDLE_MS = 60_000
 /** Requests per host. Each can cost 0.1 ms, even if denied. */
 const RATE = LIMITS.blobRequestRate
 
-/** Whether a peer may fetch this content. */
 export type Authorize = (peer: string, sha256: string) => boolean | Promise<boolean>
 
 export type BlobSource = Pick<BlobStore, 'size' | 'content'>

@@ -92,7 +92,6 @@ export class Dialer {
     }, FAILBACK_INTERVAL_MS).unref()
   }
 
-  /** Configures further peers. */
   addConfigured(addresses: readonly Multiaddr[]): void {
     for (const target of targetsOf(addresses)) {
       const { peer, configured } = target
@@ -101,7 +100,6 @@ export class Dialer {
     }
   }
 
-  /** Stops dialling a peer. */
   removeConfigured(peer: string): void {
     for (const target of this.#targets) if (target.peer === peer) this.#remove(target)
   }
@@ -111,7 +109,6 @@ export class Dialer {
     for (const target of this.#targets) if (target.peer === peer && !isDiscovered(target)) target.configured = addresses
   }
 
-  /** Whether this peer is one to stay connected to. */
   isWanted(peer: string): boolean {
     return [...this.#targets].some(target => target.peer === peer)
   }

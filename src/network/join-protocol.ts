@@ -24,7 +24,6 @@ export const JOIN_PROTOCOL = {
   request: Type.Object({
     /** the code's expiry in epoch seconds, from which the coordinator derives the secret */
     endsAt: Type.Integer({ minimum: 0, maximum: 2 ** 32 - 1 }),
-    /** the joining machine's name */
     name: Type.String({ maxLength: 200 }),
     tokenId: Type.Optional(Type.String({ maxLength: 64 })),
     ephemeral: Type.Optional(Type.Boolean()),
@@ -45,11 +44,9 @@ export const JOIN_PROTOCOL = {
 
 export type JoinRequest = Omit<Static<typeof JOIN_PROTOCOL.request>, 'proof'>
 
-/** The coordinator's side of the join protocol. */
 export interface JoinHandler {
   /** the secret of codes with this expiry, or of a join token if it is known */
   readonly secretFor: (endsAt: number, tokenId?: string) => Uint8Array | undefined
-  /** this machine's name */
   readonly name: string
   /**
    * Registers a machine with a valid proof as an own worker.
@@ -94,7 +91,6 @@ async function handleJoin(
   }
 }
 
-/** The coordinator that a machine has joined. */
 export interface Joined {
   readonly peer: string
   /** its machine name */

@@ -12,7 +12,6 @@ import type { Logger } from '../util/logger.ts'
 import { migrateStore, requireKnownFormat } from './data-format.ts'
 import { checkStatePath } from '../fs/ownership.ts'
 
-/** Paths of a node's database and its mirror. */
 export function storeDirs(dataDir: string): { readonly dir: string; readonly mirrorDir: string } {
   return { dir: join(dataDir, 'state'), mirrorDir: join(dataDir, 'mirror') }
 }
@@ -140,7 +139,6 @@ async function isEmpty(items: AsyncIterable<unknown>): Promise<boolean> {
   return true
 }
 
-/** Wraps a store to report corruption detected on reads. */
 export function withCorruptionHandler(store: Store, onCorruption: (error: NightshiftError) => void): Store {
   const report = (error: unknown): unknown => {
     if (error instanceof NightshiftError && error.code === 'NS_E_DATA_CORRUPT') onCorruption(error)

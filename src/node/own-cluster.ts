@@ -53,13 +53,11 @@ export async function writeOwnCluster(dataDir: string, cluster: OwnCluster): Pro
   await replaceFile(join(dataDir, FILE), JSON.stringify(cluster, undefined, 2))
 }
 
-/** Removes the node's cluster membership and network key. */
 export async function forgetOwnCluster(dataDir: string): Promise<void> {
   await removeFile(join(dataDir, FILE))
   await removeFile(networkKeyFile(dataDir))
 }
 
-/** Path of the cluster's private network key. */
 export function networkKeyFile(dataDir: string): string {
   return join(dataDir, 'network.key')
 }

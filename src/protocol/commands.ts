@@ -341,7 +341,6 @@ export function checkpointName({ seq, digest = '' }: Pick<CommandSpec, 'seq' | '
   return `checkpoint-${seq}-${digest}`
 }
 
-/** Adds a job's id to each message. */
 export function forJob<Out>(channel: Sender<Out & { readonly jobId: string }>, jobId: string): Sender<Out> {
   return {
     send: (message, options) => channel.send(Object.assign({}, message, { jobId }), options),

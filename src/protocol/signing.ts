@@ -40,7 +40,6 @@ export function peerVerifier(): Signer['verify'] {
   }
 }
 
-/** Checks a single signature. */
 export function verifySignature(peer: string, bytes: Uint8Array, signature: Uint8Array): boolean {
   return peerVerifier()(peer, bytes, signature)
 }

@@ -87,7 +87,6 @@ export function entrypointMissing(entrypoint: string, image: string, why: string
   return appFailure('ENTRYPOINT_INVALID', `${entrypoint} could not be started in ${image}: ${why.slice(0, 300)}`)
 }
 
-/** The outcome of a task that did not run. */
 export function withoutRun(failure: Failure): FailedOutcome {
   return {
     ok: false,

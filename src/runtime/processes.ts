@@ -181,7 +181,6 @@ export async function processesOf(users: readonly number[]): Promise<readonly nu
 /** Any process can inflate its cmdline to gigabytes at no cost. */
 const MAX_CMDLINE_BYTES = 256 * 1024
 
-/** Reads a process's arguments from /proc. */
 export async function processCmdline(pid: number | string): Promise<readonly string[]> {
   const start = createReadStream(`/proc/${pid}/cmdline`, { end: MAX_CMDLINE_BYTES })
   return (await text(start).catch(() => '')).split('\0')

@@ -38,7 +38,6 @@ export interface RunBounds extends Pick<TaskIo, 'onCpu' | 'onStart'> {
   readonly spentMs?: number
 }
 
-/** A program supervised by `RunWatch`. */
 export interface Watched {
   /** a directory on the disk it writes to */
   readonly dir: string

@@ -96,7 +96,6 @@ export class JobList {
     throw new NightshiftError('NS_E_JOB_STATE', `job ${order.id} is ${what}`, { remedy })
   }
 
-  /** The app of a partitioned job. */
   appOf(id: string): Block {
     return this.#jobs.submitted(id).spec.app
   }
@@ -137,7 +136,6 @@ export class JobList {
     return new Map(sized.map(({ id, bytes }) => [id, bytes]))
   }
 
-  /** Running tasks of all jobs visible to the user. */
   running(user: User): readonly (RunningTask & { readonly jobId: string })[] {
     this.#reconcile()
     return [...this.#orders.values()]
@@ -160,7 +158,6 @@ export class JobList {
     return this.#orders.get(id)
   }
 
-  /** All users' drafts. */
   drafts(): readonly Order[] {
     return [...this.#orders.values()].filter(({ id, isStarted }) => isStarted !== true && !this.#jobs.has(id))
   }

@@ -51,7 +51,6 @@ export interface JoinTokenRecord {
 /** An invitation for volunteers. It holds no secret. */
 export interface InvitationRecord {
   readonly id: string
-  /** the coordinator's name */
   readonly name: string
   readonly createdAt: number
   readonly expiresAt?: number
@@ -168,7 +167,6 @@ export interface StoredWebhook extends Webhook {
   readonly sealed: string
 }
 
-/** A pending webhook delivery. */
 export interface Delivery {
   /** stable across retries, so that receivers can deduplicate */
   readonly id: string

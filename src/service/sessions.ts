@@ -56,7 +56,6 @@ export class Sessions {
     return { code, endsAt }
   }
 
-  /** The user of an unused link. */
   userOfLink(code: string): string | undefined {
     return this.#links.get(hashOf(code))?.userId
   }

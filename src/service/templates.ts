@@ -80,7 +80,6 @@ export class Templates {
     return true
   }
 
-  /** All users' templates. */
   async all(): Promise<readonly StoredTemplate[]> {
     return [...(await this.#byKey())].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, template]) => template)
   }

@@ -127,7 +127,6 @@ export async function finishRepair(dir: string, log: (message: string) => void):
   log('completed an interrupted repair')
 }
 
-/** Removes the temporary directories of an interrupted repair. */
 export async function removeUnfinished(dir: string): Promise<void> {
   // in an archive unpacked by root, subdirectories may belong to another user
   for (const left of [buildingAt(dir), repairedAt(dir)]) await removeDirectory(left, { mayChange: true })

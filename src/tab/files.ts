@@ -19,7 +19,6 @@ export class DownloadCache {
     this.#onProgress = onProgress
   }
 
-  /** A file under /tab/. */
   async download(name: string): Promise<Blob> {
     return await this.#cached(name, this.#settings.build, async () => await this.#fetch(name))
   }

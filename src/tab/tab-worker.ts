@@ -180,7 +180,6 @@ function startLoop({ state, store, log, onFatal }: Parts, effects: WorkerEffectR
   return new EventLoop({ core, store, now: systemClock.now, log, onFatal })
 }
 
-/** Returns a function that reports the status if it has changed. */
 function statusReporter(parts: Parts, connection: LabConnection): () => void {
   let reported = ''
   return () => {

@@ -26,7 +26,6 @@ const NETWORK_FILE_SYSTEMS = {
   ocfs2: 0x7461636f
 }
 
-/** The hostname as a file name. */
 export function safeHostname(): string {
   return os.hostname().replaceAll(/[^\w.-]|^\./g, '_')
 }

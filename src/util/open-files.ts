@@ -35,7 +35,6 @@ export function isOutOfFiles(error: unknown): boolean {
 
 const ENOUGH_FILES = 16
 
-/** Whether enough descriptors are free to retry after EMFILE. */
 export function hasFreeFiles(): boolean {
   return probeDescriptors(ENOUGH_FILES) < Infinity
 }

@@ -78,7 +78,6 @@ const TYPES: Readonly<Record<string, string>> = {
   null: 'null'
 }
 
-/** Describes the violated schema keyword. */
 function requirement({ keyword, params, schema, parentSchema, message }: ErrorObject): string {
   const limit = String(params['limit'])
   switch (keyword) {

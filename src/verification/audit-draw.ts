@@ -38,7 +38,6 @@ export function drawnNumber(secret: Uint8Array, commitment: Uint8Array): number 
  */
 export type Rounding = 'up' | 'random'
 
-/** Indexes of the results to audit. */
 export function drawAudits(numbers: readonly number[], rate: number, rounding: Rounding = 'up'): ReadonlySet<number> {
   return lowest(numbers, auditsOf(numbers, rate, rounding))
 }

@@ -20,7 +20,6 @@ import { WorkerReceiptCheck } from './worker-receipt.ts'
 import { reuseProblems } from './check-reused.ts'
 import { isSignedBy } from '../protocol/signed-document.ts'
 
-/** Checks the receipt of a job or of a worker, line by line. */
 export class ReceiptCheck {
   /** the first line sets either this or `worker` */
   job: JobReceiptCheck | undefined

@@ -37,7 +37,6 @@ export function sealHead(kind: SealKind, statement: string, recipe: string, sign
   return `${sealStart(kind)}\n"statement":${statement},\n"signature":"${signature}",\n"recipe":${recipe},\n"lines":[\n`
 }
 
-/** The first line of a sealed file. */
 export function sealStart(kind: SealKind): string {
   return `{"receipt":"${kind}/1",`
 }

@@ -109,7 +109,6 @@ export function withSuccess(reputation: WorkerReputation): WorkerReputation {
   return withOutcome({ ...reputation, passes: reputation.passes + 1, failedJobs: [] }, true)
 }
 
-/** A verified result for an app. */
 export function withPass(reputation: WorkerReputation, app: string, at: number): WorkerReputation {
   return withRightResult(withPasses(reputation, app, passesOf(reputation, app, at) + 1, at))
 }
@@ -181,7 +180,6 @@ export function withPardon(reputation: WorkerReputation): WorkerReputation {
 
 const HOST = 'host '
 
-/** The reputation key of a penalized host. */
 export function hostName(network: string): string {
   return `${HOST}${network}`
 }

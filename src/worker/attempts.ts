@@ -15,7 +15,6 @@ export type AnnouncedRequirements = Pick<
   'platform' | 'network' | 'minCores' | 'minMemoryMiB' | 'minDiskMiB' | 'gpus' | 'gpuCount'
 >
 
-/** A chunk that a coordinator leased to this worker. */
 export interface LeasedTask {
   readonly coordinator: string
   readonly id: AttemptId

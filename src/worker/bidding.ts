@@ -244,7 +244,6 @@ export function offerChangedShares(turn: WorkerTurn): void {
   }
 }
 
-/** Slots currently available to a coordinator. */
 function slotsFor(turn: WorkerTurn, coordinator: string): number {
   const { state } = turn
   const slots = whyNoNewWork(state) === undefined ? Math.min(state.config.slots, state.owner.allowance.tasks) : 0

@@ -112,7 +112,6 @@ function imageTooLarge(
   )
 }
 
-/** The resources currently offered to this coordinator. */
 export function offeredResources(state: WorkerState, coordinator: string) {
   const { config, machine, offered, owner } = state
   const { allowance } = owner

@@ -36,7 +36,6 @@ import type { ContainerGpuLimits } from '../model/gpu.ts'
 import type { Exposure } from '../model/task.ts'
 import type { Restriction } from '../model/restriction.ts'
 
-/** Startup configuration. */
 export interface WorkerConfig {
   /** identifies this machine's floating-point behaviour; if unset, apps that depend on it do not run here */
   readonly numericClass?: string
@@ -49,7 +48,6 @@ export interface WorkerConfig {
   readonly images?: OwnerRules['images']
   readonly isolation: Isolation
   readonly operator: string
-  /** display name */
   readonly name?: string
   /** the names under which the owner is ranked on public pages; default: not ranked */
   readonly publicName?: string | undefined
@@ -218,7 +216,6 @@ const MAX_NAMES = 1000
 const MAX_HOSTS = 10_000
 const MAX_FAILED_IMAGES = 1000
 
-/** Initial state, with no known coordinators. */
 export function initialWorkerState(signer: Signer, config: WorkerConfig, offered: Offered): WorkerState {
   const { hardware, cores, memoryMiB, numericClass = '' } = config
   // Two full queues more, because a job that ends recalls all its leases.

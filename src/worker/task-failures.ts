@@ -5,7 +5,6 @@ import type { FailedOutcome, TaskSpec, Usage } from '../model/task.ts'
 import type { AdmissionPermit } from './owner/admission.ts'
 import type { TaskResult } from './state.ts'
 
-/** Converts a sandbox failure into a task result. */
 export function failedResult({ failureClass, code, message, exitCode, logs }: FailedOutcome, usage: Usage) {
   return {
     ok: false as const,

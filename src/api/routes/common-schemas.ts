@@ -96,7 +96,6 @@ export const PageQuery = Type.Object({
   orderBy: OrderBy
 })
 
-/** Pagination parameters in a request body. */
 export const PageBody = Type.Object({
   pagination: Type.Optional(
     Type.Object({

@@ -29,7 +29,6 @@ export function dashboardRoutes(server: FastifyInstance, role: 'coordinator' | '
     server.get(url, open, async (_, reply) => await sendDashboard(reply, role))
 }
 
-/** Whether this is a browser navigation rather than an API call. */
 export const isBrowserNavigation = ({ method, url, headers }: FastifyRequest): boolean =>
   method === 'GET' && !url.startsWith('/v1/') && headers.accept?.includes('text/html') === true
 

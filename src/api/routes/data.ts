@@ -59,7 +59,6 @@ const WithLinks = Type.Object({
 })
 const TestInput = Type.Object({ dataSource: DataLocationSchema, listFiles: Type.Optional(Type.Boolean()) })
 
-/** Job results, uploads and data source inspection. */
 export function dataRoutes(server: Routes, service: Service): void {
   const { orders, jobList, uploads, places } = service
   const links = signedFileUrls(service)

@@ -236,7 +236,6 @@ const jobFields = {
   ),
   config: Type.Optional(Config)
 }
-/** Changes to a draft. */
 export const JobChange = Type.Object(jobFields, { description: 'Job definition' })
 
 export const JobInput = Type.Object(

@@ -89,7 +89,6 @@ const Retry = Type.Object({
   )
 })
 
-/** Routes that create, run, change and list jobs. */
 export function jobRoutes(server: Routes, service: Service): void {
   const { orders, jobList, people } = service
   const links = signedFileUrls(service)

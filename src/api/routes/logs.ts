@@ -31,7 +31,6 @@ const ENGINE_OF_CHUNK: Readonly<Record<number, 'partitioner' | 'assembler'>> = {
   [-2]: 'assembler'
 }
 
-/** Log search across a job's blocks. */
 export function logRoutes(server: Routes, { jobList }: Service): void {
   server.post(
     '/logs',

@@ -22,7 +22,6 @@ const JoinCodeResponse = Type.Object({
   endsAt: Type.Integer()
 })
 
-/** The coordinator itself and its workers. */
 export function machineRoutes(server: Routes, { coordinator, joinCodes, problems, takeSnapshot }: Service): void {
   /** Evidence contains result hashes, which allow guessing attacks, so other members must not see it. */
   const mayBeSeenBy =

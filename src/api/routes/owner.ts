@@ -5,7 +5,6 @@ import { OwnerSettingsSchema } from '../../model/owner-rules.ts'
 import { readOwnerRules, writeOwnerSettings, readRawSettings } from '../../node/owner-watch.ts'
 import type { WorkerNode } from '../../node/worker-handle.ts'
 
-/** A worker's owner settings and daily statistics. */
 export function ownerRoutes(server: FastifyInstance, node: WorkerNode): void {
   const file = (): string => {
     if (node.ownerFile !== undefined) return node.ownerFile

@@ -9,7 +9,6 @@ import { about, DONE, GenericResponse, type Routes, Time, timeOf } from './commo
 /** Carries the session's second secret, which only the dashboard's origin can read or send (CSRF protection). */
 const PROOF_HEADER = 'x-nightshift-page'
 
-/** Authentication hooks for a node's dashboard. */
 export interface DashboardAccess {
   readonly sessions: Sessions
   /** part of the cookie name, so that two nodes on one machine keep separate sessions */

@@ -30,7 +30,6 @@ export interface WaitCommand extends OutCommand {
   readonly isStep?: boolean
 }
 
-/** A submitted job that a command waits for. */
 export interface AwaitedJob extends JobInProgress {
   readonly command: WaitCommand
   readonly leaving: WaitController
@@ -126,7 +125,6 @@ async function deliver({ job, connect, command, leaving, isLocal }: AwaitedJob):
   return EXIT.done
 }
 
-/** Reports why the command stopped waiting, and how to reattach. */
 function reportDetached(waiting: AwaitedJob): number {
   const { job, command, leaving, isLocal } = waiting
   const { cause, exitCode } = leaving

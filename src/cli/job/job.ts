@@ -216,7 +216,6 @@ async function describe(id: string, command: CommandOptions): Promise<void> {
   for (const [name, value] of rows) if (value !== undefined) print(`${colours.dim(name.padEnd(11))} ${value}`)
 }
 
-/** Summarizes the verification overhead. */
 function checksText({ executions, referenceRuns, verification: { overhead, checks } }: JobView): string {
   return present(
     `${counted(executions, 'run')}, ${overhead} for each result`,

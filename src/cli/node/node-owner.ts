@@ -15,7 +15,6 @@ import { changeSettings, settingsFile } from '../../node/owner-settings.ts'
 import { type ConfigCommand, withOwnerSettings } from './config.ts'
 import { workerLines } from './status.ts'
 
-/** Defines the `node` commands that control the local worker. */
 export function defineOwnerCommands(node: Command, run: Run): void {
   const command = (spec: string, description: string): Command =>
     addCommand(node, spec, description).option('--data <dir>', "worker data directory; default: your user's")

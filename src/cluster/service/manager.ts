@@ -35,7 +35,6 @@ export interface ServiceManager {
   readonly check: () => Promise<void>
   /** loads the unit and enables it at login or boot */
   readonly enable: (role: ServiceRole) => Promise<unknown>
-  /** starts or restarts the node */
   readonly restart: (role: ServiceRole) => Promise<unknown>
   /** stops the node until the next login or boot */
   readonly stop: (role: ServiceRole) => Promise<unknown>

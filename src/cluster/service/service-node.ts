@@ -11,7 +11,6 @@ import { type ServiceRole, ROLES } from './unit-files.ts'
 import { quoted } from '../../util/shell-line.ts'
 import { orUndefined } from '../../util/fallible.ts'
 
-/** Why a service is not running. */
 interface ServiceFailure {
   readonly kind: 'trouble'
   readonly why: string
@@ -29,7 +28,6 @@ export async function installedFile(manager: ServiceManager, role: ServiceRole):
   return await readFile(manager.file(role), 'utf8').catch(() => undefined)
 }
 
-/** Drains the node, and removes its service. */
 export async function removeService(manager: ServiceManager, role: ServiceRole): Promise<void> {
   await manager.check()
   await manager.disable(role)
@@ -104,7 +102,6 @@ export async function startService(manager: ServiceManager, role: ServiceRole, d
 /** Log lines searched for the cause of a failure. */
 const LOG_SCAN_LINES = 200
 
-/** The last error in the service's log. */
 export async function lastServiceFailure(manager: ServiceManager, role: ServiceRole): Promise<ServiceFailure> {
   const log = await programOutput(...manager.logs(role, LOG_SCAN_LINES, false)).catch(() => '')
   const last = lastErrorIn(log)
@@ -115,7 +112,6 @@ export async function lastServiceFailure(manager: ServiceManager, role: ServiceR
   }
 }
 
-/** The service manager, if a service is installed for this data directory. */
 export async function managerOf(role: ServiceRole, dataDir: string): Promise<ServiceManager | undefined> {
   // without a service manager there are no services
   const manager = orUndefined(platformServiceManager)

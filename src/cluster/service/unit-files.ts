@@ -113,7 +113,6 @@ function quoted(word: string): string {
   return `"${escaped}"`
 }
 
-/** Parses the argv of a unit's ExecStart. */
 export function commandInUnit(text: string): readonly string[] {
   const line = /^ExecStart=(.*)$/m.exec(text)?.[1] ?? ''
   return [...line.matchAll(/"((?:[^"\\]|\\.)*)"/g)].map(([, word = '']) =>

@@ -69,7 +69,6 @@ function firstOf(items: ReadonlySet<string>): string {
   return [...items].slice(0, MAX_LINES).join(', ') + more
 }
 
-/** Names a command in a notice, by its number and its line. */
 export function commandLabel({ seq, words }: FilledCommand): string {
   const text = commandText(words)
   return `${seq} (${text.length > MAX_LABEL_CHARS ? `${text.slice(0, MAX_LABEL_CHARS)}…` : text})`

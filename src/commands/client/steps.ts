@@ -11,7 +11,6 @@ import type { CommandOutcome, FilledCommand } from './types.ts'
 /** A job without work ends after this long, so that a workflow with many different needs does not collect jobs. */
 const IDLE_MS = 10_000
 
-/** One command of a workflow. */
 export const StepSchema = Type.Object({
   ...Type.Pick(CommandSchema, ['seq', 'argv', 'env']).properties,
   ...Type.Pick(CommandJobSpecSchema, ['cores', 'memoryMiB', 'gpus']).properties,

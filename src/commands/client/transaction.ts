@@ -40,7 +40,6 @@ type Write = Extract<Change, { kind: 'file' | 'append' }>
 /** What commands do with a file that several of them change. With `read`, each has seen the version that it changes. */
 export type PathUse = 'appended' | 'overwritten' | 'read'
 
-/** What the transactions of a run share. */
 export interface CommitContext {
   readonly list: TaskList
   readonly journal: Journal

@@ -15,7 +15,6 @@ export function isSameEntry(a: SnapshotEntry, b: SnapshotEntry | undefined): boo
   return b?.kind === 'directory'
 }
 
-/** Entries that make these directories exist. */
 export function directoryEntries(paths: readonly string[]): SnapshotEntry[] {
   return paths.flatMap(lineage).map(path => ({ kind: 'directory', path, mode: 0o755, mtimeMs: Date.now() }))
 }

@@ -167,7 +167,6 @@ function memoryFailure({ reservedMiB, isLimit }: MemoryClaim): CommandFailure {
   }
 }
 
-/** A failure of the machine rather than the command. */
 export function machineFailure(error: unknown): CommandFailure {
   const message = errorMessage(error)
   return /ENOSPC|EDQUOT|No space left/.test(message)

@@ -53,7 +53,6 @@ export const OPAQUE = 'user.overlay.opaque'
 const USER_XATTR = /^user\.(?!overlay\.)/
 const ACL = 'system.posix_acl_access'
 
-/** Translates an overlay's upper layer into changes. */
 export async function readUpperLayer(layers: Layers, changes: ChangeSet): Promise<UpperLayerSummary> {
   const { target, upper, leftovers } = layers
   const added: string[] = []

@@ -23,7 +23,6 @@ export class SeqSet {
     else this.#ranges.splice(index, 0, { first: seq, last: seq })
   }
 
-  /** The index of the first range that starts after `seq`. */
   #indexAfter(seq: number): number {
     let low = 0
     let high = this.#ranges.length

@@ -37,7 +37,6 @@ export function runningOn({ inSlots, blocked }: JobMachine): CommandTask[] {
   return blocked === undefined ? inSlots : inSlots.filter(({ command }) => !blocked.seqs.includes(command.seq))
 }
 
-/** For a job that every machine has refused. */
 export function notPlacedError(machines: readonly JobMachine[]): { code: string; message: string; remedy: string } {
   const reasons = machines.map(({ offer, dropped }) => `${offer.name}: ${dropped ?? 'excluded by the job'}`)
   return {

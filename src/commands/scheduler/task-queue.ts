@@ -1,6 +1,5 @@
 import type { CommandTask } from './task.ts'
 
-/** The commands that wait at the coordinator. */
 export class TaskQueue {
   /** retried, given back or stranded; these go first */
   requeued: CommandTask[] = []

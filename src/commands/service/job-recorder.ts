@@ -145,7 +145,6 @@ export class JobRecorder {
     this.#startTimes.delete(key)
   }
 
-  /** Adds what running commands have printed to the job's log. */
   logRunning(outputs: readonly RunningOutput[]): void {
     for (const output of outputs) {
       const task = this.running.find(({ chunk, attempt }) => chunk === output.seq && attempt === output.attempt)

@@ -56,7 +56,6 @@ export interface JobServices {
   readonly isLocal: boolean
 }
 
-/** The slot that a command runs in. */
 export interface TaskPlace {
   readonly number: number
   readonly slot: Slot | PersistentSlot

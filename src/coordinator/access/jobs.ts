@@ -163,7 +163,6 @@ export class JobAccess {
     return { user, createdAt, spec }
   }
 
-  /** Whether there is a job with exactly this id. */
   has(id: string): boolean {
     return this.#io.state.jobs.has(id)
   }
@@ -236,7 +235,6 @@ export class JobAccess {
     await this.#io.reserve.record(bytes, async () => await this.#io.request(update))
   }
 
-  /** Changes the settings of an unfinished job. */
   async update(id: string, settings: JobSettings, requireRight?: AuthorizationCheck): Promise<void> {
     const job = this.#find(id)
     const { id: jobId, spec, failed } = job.record
@@ -246,7 +244,6 @@ export class JobAccess {
     await this.#io.reserve.record(bytes, async () => await this.#io.request({ kind: 'update', jobId, update }))
   }
 
-  /** Removes a finished job and its output. */
   async remove(id: string): Promise<JobView> {
     const job = this.#find(id)
     const { id: jobId, user, spec, state } = job.record

@@ -55,7 +55,6 @@ export function defaultBudgetOf(state: CoordinatorState, user: string): bigint {
   return isToppedUp(state, user) ? NO_BUDGET : state.config.defaultBudget
 }
 
-/** Units available for a user's jobs. */
 export function userFunds(state: CoordinatorState, user: string): bigint {
   return fundingAccounts(state, user).reduce((sum, account) => sum + available(account), 0n)
 }

@@ -87,7 +87,6 @@ export function resendReceipts(turn: Turn, worker: string, has: number): void {
   noteSent(turn, worker)
 }
 
-/** Retransmits receipts whose acknowledgement is overdue. */
 export function resendOverdueReceipts(turn: Turn, worker: WorkerView): void {
   // they could conflict with the lost ledger's receipts, and the worker would ban this coordinator
   if (turn.state.ahead.has(worker.peer)) return

@@ -60,7 +60,6 @@ function workerArchitectures({ workers }: CoordinatorState): readonly string[] {
   return ARCHITECTURES.filter(architecture => of(architecture).some(({ offer }) => offer?.picksVariant === true))
 }
 
-/** Names of the images that jobs in progress need. */
 export function imagesInUse(state: CoordinatorState): ReadonlySet<string> {
   const names = new Set<string>()
   for (const { record } of state.jobs.values()) {

@@ -13,7 +13,6 @@ import type { StepProgress } from './step-progress.ts'
 
 export interface OpenedLocation {
   readonly store: RemoteStore
-  /** display name */
   readonly name: string
 }
 

@@ -100,7 +100,6 @@ function roundedUp(ms: number): number {
   return Math.ceil(seconds / step) * step * 1000
 }
 
-/** A planned job's time to its last result. */
 export interface PlannedTime {
   readonly p50Ms: number
   readonly p90Ms: number

@@ -282,7 +282,6 @@ export function isLongGone(
   return !connected && now - since > LONG_GONE_MS && !own && !dismissed && vouched !== true && !banned
 }
 
-/** A known worker that is offline. */
 export interface OfflineMachine {
   readonly peer: string
   readonly name: string

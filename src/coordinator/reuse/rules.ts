@@ -29,7 +29,6 @@ import { ranUnderEarlierRules } from '../job-rules.ts'
 
 type Result = Omit<ReusedResult, 'index' | 'files'>
 
-/** One of the apps that the earlier job has run. */
 interface EarlierApp {
   readonly obstacle: ReuseObstacle | undefined
   /** its results were compared at least as strictly as the new job's would be */

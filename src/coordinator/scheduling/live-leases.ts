@@ -193,7 +193,6 @@ export function dismiss(turn: Turn, { peer, isDismissed, immediately = false }: 
   if (isDismissed && immediately) recallLeases(turn, peer, DISMISSAL)
 }
 
-/** Recalls a worker's running and queued leases. */
 export function recallLeases(turn: Turn, peer: string, why: Reason): void {
   for (const key of [...(turn.state.workers.get(peer)?.inFlight ?? [])]) {
     const found = findAttempt(turn.state, peer, parseAttempt(key))

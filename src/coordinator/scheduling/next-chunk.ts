@@ -93,7 +93,6 @@ function hasFresh(turn: Turn, job: Job, worker: WorkerView): boolean {
   return hasCapacity && isFairDraw(chunks[freshFrom] as Chunk)
 }
 
-/** Whether one of these workers may start a fresh chunk. */
 export function canBeginFresh(turn: Turn, job: Job, workers: readonly WorkerView[]): boolean {
   if (isAtParallelLimit(job)) return false
   const allowsUnproven = !isUnprovenShareUsed(turn, job, provenAwards(turn, job))

@@ -15,7 +15,6 @@ export const UNVERIFIABLE = reason(
 
 const LOCAL_ONLY = reason('NOT_TRUSTED', 'the job runs on its coordinator alone (--trust local)')
 
-/** Why the job's trust level excludes this worker. */
 export function trustObstacle(state: CoordinatorState, job: Job, worker: string, now: number): Reason | undefined {
   if (state.config.ownOnly === true && !state.ownMachines.has(worker))
     return reason(

@@ -68,7 +68,6 @@ export function awaitsGuestAgreement({ live, record, active }: Job): boolean {
   return live.guests?.areNeeded === true && record.verified === 0 && active.size >= TRIAL_CHUNKS
 }
 
-/** The class of reference runs. */
 export function coordinatorClass({ config }: CoordinatorState, job: Job): string {
   return relevantPart(job, config.numericClass)
 }

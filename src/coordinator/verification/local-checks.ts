@@ -18,12 +18,10 @@ const [REFERENCE_RUNS, RESULT_CHECKS] = [1, 2]
 /** Users served concurrently: one user's run may take a day and must not block others. */
 const MAX_CONCURRENT_USERS = 4
 
-/** Whether the coordinator may run one more chunk of this job now. */
 export function mayRunReference(state: CoordinatorState, job: Job): boolean {
   return hasSlot(state, job, state.referenceRuns, REFERENCE_RUNS)
 }
 
-/** Whether one more result of this job may be checked now. */
 export function mayCheckResult(state: CoordinatorState, job: Job): boolean {
   const isParallel = checksInParallel(job)
   // counted apart, or long sampled checks would starve the comparisons of other jobs

@@ -16,13 +16,11 @@ interface Directory {
   readonly files: readonly DirectoryFile[]
 }
 
-/** A directory chosen in the file picker. */
 export const chosenDirectory = (files: FileList): Directory => ({
   name: files[0]?.webkitRelativePath.split('/', 1)[0] ?? '',
   files: [...files].map(file => ({ path: file.webkitRelativePath.replace(/^[^/]+\//, ''), file }))
 })
 
-/** A directory from drag and drop. */
 export async function droppedDirectory(items: DataTransferItemList): Promise<Directory> {
   const [entry] = [...items].map(item => item.webkitGetAsEntry()).filter(it => it !== null)
   const files = entry?.isDirectory === true ? await filesBelow(entry as FileSystemDirectoryEntry, '') : []

@@ -2,7 +2,6 @@ import { ActionIcon, Button, CopyButton, Group, Popover, Stack, Tooltip } from '
 import { Check, Copy, SquareTerminal } from 'lucide-react'
 import { MutedText } from './states.tsx'
 
-/** A command with a button that copies it. */
 export function Command({ text, label }: { text: string; label?: string }) {
   return (
     <div>

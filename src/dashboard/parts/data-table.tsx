@@ -43,7 +43,6 @@ export interface DataTableProps<T> {
 const VIRTUALIZE_THRESHOLD = 200
 const ROW_PX = 45
 
-/** A table of any length. */
 export function DataTable<T>({ empty, ...table }: DataTableProps<T>) {
   return table.rows.length === 0 && empty !== undefined ? empty : <Rows {...table} />
 }
@@ -153,7 +152,6 @@ const Gap = ({ px }: { px: number }) =>
 const classOf = <T,>({ isNumber, isExtra }: Column<T>): string =>
   [isNumber === true ? 'right' : '', isExtra === true ? 'wide' : ''].join(' ').trim()
 
-/** The name of a row, as a link to its page. */
 export const RowLink = (link: { href: string; title?: string; children: ReactNode }) => (
   <Link className="row-name" {...link} />
 )

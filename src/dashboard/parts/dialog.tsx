@@ -9,7 +9,6 @@ interface DialogButtonProps extends Omit<ButtonProps, 'children'> {
   readonly children: (close: () => void) => ReactNode
 }
 
-/** A button that opens a modal dialog. */
 export function DialogButton({ label, children, ...button }: DialogButtonProps) {
   const [isOpen, { open, close }] = useDisclosure()
   return (

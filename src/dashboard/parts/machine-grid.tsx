@@ -65,7 +65,6 @@ export const MACHINE_COLUMN: Column<{ readonly worker: string }> = {
   show: ({ worker }) => <MachineLink peer={worker} />
 }
 
-/** A short status text. */
 export function machineStatusLabel(machine: MachineView): string {
   if (machine.banned) return 'Banned for wrong results'
   if (machine.dismissed && machine.running === 0) return 'Gets no more work'

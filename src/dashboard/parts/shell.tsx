@@ -171,7 +171,6 @@ export function PageHead({ title, about, commands, children }: PageHeadProps) {
   )
 }
 
-/** A not-found page with a link back. */
 export const NotFoundPage = ({ what, href, place }: { what: string; href: string; place: string }) => (
   <PageHead title={`There is no such ${what}`} about="It may have been removed, or its address is mistyped.">
     <Button component={Link} href={href}>

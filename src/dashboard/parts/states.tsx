@@ -14,7 +14,6 @@ export const LogBox = ({ label, ...pre }: ComponentProps<'pre'> & { readonly lab
   <pre className="log" tabIndex={0} aria-label={label} {...pre} />
 )
 
-/** An empty state, with an explanation and a next step. */
 export function Empty({ icon, title, children }: { icon?: ReactNode; title: string; children?: ReactNode }) {
   return (
     <Stack align="center" gap={6} py={40} ta="center">
@@ -31,7 +30,6 @@ export function Empty({ icon, title, children }: { icon?: ReactNode; title: stri
   )
 }
 
-/** An error with its remedy and code. */
 export function FailureNotice({ error, onRetry }: { error: unknown; onRetry?: () => void }) {
   const { message, remedy, code } =
     error instanceof ApiRequestError ? error : { message: String(error), remedy: undefined, code: undefined }
@@ -80,7 +78,6 @@ export class ErrorBoundary extends Component<{ readonly children: ReactNode }> {
 const remedyOf = (error: string): string =>
   error.includes('import') ? 'its scripts failed to load: try again in a moment' : error
 
-/** A status banner. */
 export function Notice({ tone, title, children }: { tone: Tone; title?: string; children?: ReactNode }) {
   return (
     <div className="notice" data-tone={tone} role="status">
@@ -98,7 +95,6 @@ export function LoadingIndicator() {
   )
 }
 
-/** Renders a query's data, or its loading or error state. */
 export function QueryView<T>({ of, children }: { of: UseQueryResult<T>; children: (data: T) => ReactNode }) {
   if (of.data !== undefined) return <>{children(of.data)}</>
   return of.error === null ? <LoadingIndicator /> : <FailureNotice error={of.error} onRetry={() => void of.refetch()} />

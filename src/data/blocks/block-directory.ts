@@ -27,7 +27,6 @@ export interface BlockDirectory {
   readonly dir: string
   /** registry credentials for a private image; not part of the block */
   readonly credentials?: { readonly username: string; readonly token: string }
-  /** template.json, when the block has one */
   readonly template?: Template
   /** block path to host path; their Unicode normalization may differ */
   readonly hostPaths?: ReadonlyMap<string, string>

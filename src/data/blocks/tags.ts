@@ -8,7 +8,6 @@ interface Tag {
   readonly minor?: number
 }
 
-/** A block that a tag can resolve to. */
 interface Tagged {
   readonly name: string
   /** `major.minor` */

@@ -39,7 +39,6 @@ export function chunkFiles<T extends { readonly path: string }>(outputs: readonl
   })
 }
 
-/** The error of a partitioner that made no chunk. */
 export function noChunks(message: string): NightshiftError {
   return new NightshiftError('NS_E_NO_CHUNKS', message, {
     remedy: "check that the input is not empty and that the partitioner's parameters fit it"

@@ -81,7 +81,6 @@ export class Region {
   }
 }
 
-/** The offset of the first byte that differs, if any. */
 export function firstDifferingByte(a: Region, b: Region): number | undefined {
   for (let at = 0; at < Math.max(a.size, b.size); at += READ_BLOCK_BYTES) {
     const [left, right] = [a.read(at, READ_BLOCK_BYTES), b.read(at, READ_BLOCK_BYTES)]

@@ -34,7 +34,6 @@ export function ruleFinder({ rules, tolerance }: CompareSettings): (path: string
   }
 }
 
-/** Whether a file is compared at all. */
 export function comparedFileTest(settings: CompareSettings): (path: string) => boolean {
   const [ruleOf, checks] = [ruleFinder(settings), settings.check?.map(globTest)]
   return path => ruleOf(path).ignore !== true && checks?.some(matches => matches(path)) !== false

@@ -6,7 +6,6 @@ import { comparePaths } from '../../model/paths.ts'
 
 // Engine descriptions, and result selection for assemblers.
 
-/** JSON Schema of a parameter. */
 export interface Parameter {
   readonly description: string
   readonly default?: unknown

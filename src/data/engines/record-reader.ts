@@ -9,7 +9,6 @@ interface RecordRun {
 /** Identifies blank records, which count towards no limit and stay with the preceding record. */
 export type BlankTest = (bytes: Buffer, start: number, end: number) => boolean
 
-/** Reads records from a stream of blocks. */
 export class RecordReader {
   readonly #blocks: AsyncIterator<RecordBlock>
   #block: RecordBlock | undefined

@@ -120,7 +120,6 @@ class Fields extends Map<string, unknown> {
   }
 }
 
-/** The sum of JSON values. */
 class Total {
   value: unknown
   #bytes = 0

@@ -2,7 +2,6 @@ import { kindOf } from '../../model/address.ts'
 import type { DataLocation } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 
-/** A user's stored credentials for remote storage. */
 export interface StorageCredentials {
   readonly accessKey: string
   readonly secretKey: string

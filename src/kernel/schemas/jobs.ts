@@ -237,7 +237,6 @@ const spec = object({
 
 const placed = { key: text, version: optional(text) }
 
-/** A coordinator's jobs. */
 export const JOB_SCHEMAS = {
   job,
   spec,

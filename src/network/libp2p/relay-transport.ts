@@ -162,7 +162,6 @@ export class RelayTransport {
     }
   }
 
-  /** Active reservations. */
   held(): readonly NonNullable<RelayReservationListener['held']>[] {
     return [...this.#listeners].flatMap(({ held }) => held ?? [])
   }

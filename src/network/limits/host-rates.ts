@@ -19,7 +19,6 @@ interface Host {
   /** buckets of closed connections, oldest first; shared within a /48 */
   readonly parts: TokenBucket[]
   readonly subnet?: Host | undefined
-  /** open connections */
   open: number
 }
 

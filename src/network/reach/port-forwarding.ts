@@ -231,7 +231,6 @@ async function textOf({ body }: Response): Promise<string> {
   return text
 }
 
-/** The local address used to reach a host. */
 async function addressTowards(host: string): Promise<string> {
   const socket = createSocket('udp4')
   try {

@@ -40,7 +40,6 @@ export async function linkTree(from: string, to: string): Promise<void> {
   }
 }
 
-/** The number of regular files in a tree, and their total size. */
 export async function measureTree(dir: string): Promise<{ readonly files: number; readonly bytes: number }> {
   const total = { files: 0, bytes: 0 }
   for (const entry of await readdir(dir, { withFileTypes: true })) {

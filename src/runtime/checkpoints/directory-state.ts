@@ -3,7 +3,6 @@ import type { Task, WritableArea } from '../../model/task.ts'
 import { fingerprintOf, packCheckpoint, unpackCheckpoint } from './archive.ts'
 import { MemoryState, type StateOptions, type TaskState } from './task-state.ts'
 
-/** The state of a task on any platform. */
 export function createTaskState({ platform }: Task, options: StateOptions): TaskState {
   return platform === 'host' || platform === 'docker' ? new DirectoryState(options) : new MemoryState(options)
 }

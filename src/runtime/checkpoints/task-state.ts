@@ -4,7 +4,6 @@ import { LIMITS } from '../../model/limits.ts'
 import type { Task } from '../../model/task.ts'
 import { packOpaque, type PackOptions, unpackOpaque } from './records.ts'
 
-/** A stored checkpoint to start from. */
 export interface EarlierCheckpoint {
   readonly sha256: string
   readonly open: () => AsyncIterable<Uint8Array>

@@ -195,7 +195,6 @@ export function ignoreStatus(...statuses: readonly number[]): (error: unknown) =
   }
 }
 
-/** The failure of a task whose run threw `error`. */
 export function failureOf(error: unknown, signal: AbortSignal): Failure {
   if (error instanceof TaskFailure) return error.failure
   if (signal.aborted) return cancelledFailure()

@@ -36,7 +36,6 @@ export class ImageChecks {
     this.#doubted.add(key)
   }
 
-  /** Whether the image has been found damaged since this time. */
   wasDamaged(key: string, since: number): boolean {
     return (this.#damagedAt.get(key) ?? -Infinity) >= since
   }

@@ -19,7 +19,6 @@ export interface ImageSetup {
   readonly hidesCheckpoints?: boolean
 }
 
-/** An image that containers can start from. */
 export interface ReadyImage extends ImageSetup {
   /** the engine's image id, or the root directory */
   readonly id: string

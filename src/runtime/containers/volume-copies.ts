@@ -94,7 +94,6 @@ class Planner {
   }
 }
 
-/** The volumes of one container. */
 export interface VolumeCopies {
   readonly mounts: readonly Mount[]
   readonly area: ResultArea

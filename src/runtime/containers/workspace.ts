@@ -60,7 +60,6 @@ export interface Workspace {
   readonly systemCalls: string | undefined
   /** `/etc/hosts` for containers without a network */
   readonly hosts: string
-  /** stops the cleanup watchdog */
   readonly stopWatchdog: () => void
 }
 

@@ -34,7 +34,6 @@ export function scoreOf({ hashMiBPerS, floatStepsPerUs }: typeof REFERENCE): num
   return score
 }
 
-/** Cache key of a score. */
 export function speedKey({ cpuModel, arch }: Pick<Hardware, 'cpuModel' | 'arch'>): string {
   return `${BENCHMARK_VERSION} ${arch} ${cpuModel} node ${process.versions.node}`
 }

@@ -34,7 +34,6 @@ export interface FoundProgram {
   readonly env: Readonly<Record<string, string>>
 }
 
-/** Output of the Python probe. */
 interface PythonFacts {
   readonly executable: string
   readonly prefixes: readonly string[]

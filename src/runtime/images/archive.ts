@@ -78,7 +78,6 @@ interface ImagePaths {
   readonly layers: readonly string[]
 }
 
-/** The image in `docker save` output. */
 function savedImage(contents: Contents): ImagePaths {
   const list: unknown = parse(contents.document('manifest.json'))
   const entry = Array.isArray(list) && list.length === 1 ? (list[0] as Record<string, unknown> | null) : undefined

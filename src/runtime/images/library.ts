@@ -285,7 +285,6 @@ export class ImageLibrary {
     return image
   }
 
-  /** Pulls the variants that are missing or have changed. */
   async #pullVariants(image: Image, architectures: readonly string[], pull: Pull): Promise<ImageVariant[]> {
     const variants: ImageVariant[] = []
     for (const architecture of architectures.filter(wanted => wanted !== image.architecture)) {

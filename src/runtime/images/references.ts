@@ -1,6 +1,5 @@
 import { NightshiftError } from '../../model/errors.ts'
 
-/** The parts of an image's name. */
 export interface ImageReference {
   /** host of the registry, with its port if it has one, e.g. `docker.io` */
   readonly registry: string

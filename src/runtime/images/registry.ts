@@ -76,7 +76,6 @@ export class RegistryClient {
     this.#credentials = credentials
   }
 
-  /** Whether the registry has a private address. */
   async isPrivateHost(): Promise<boolean> {
     if (this.#host !== 'docker.io' && (await this.#isKnownOnlyToProxy(new URL(this.#base)))) return true
     // A DNS failure is reported by the request itself.

@@ -63,7 +63,6 @@ const INDEX = 'entries.jsonl'
 /** Small, because a line is loaded before it is charged, and one entry can take 100 KB. */
 const ENTRIES_IN_LINE = 50
 
-/** Whether a layer was unpacked into this directory. */
 export function hasLayer(dir: string): boolean {
   return existsSync(join(dir, INDEX))
 }
@@ -92,7 +91,6 @@ function* linesOf({ entries, bytes }: UnpackedLayer): Generator<string> {
     yield `${JSON.stringify(entries.slice(at, at + ENTRIES_IN_LINE))}\n`
 }
 
-/** Host path of a numbered content file. */
 export function contentFile(dir: string, content: number): string {
   return join(dir, 'files', String(Math.floor(content / 1000)), String(content))
 }

@@ -4,7 +4,6 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { type CgroupDirectory, ownCgroups } from '../hardware/cgroup-limits.ts'
 import { isAlive, processMark, cpuWeight, signalProcess } from '../processes.ts'
 
-/** cgroup limits of one task. */
 export interface GroupLimits {
   readonly memoryBytes: number
   /** may be a fraction */

@@ -13,7 +13,6 @@ const MAX_CLAIMS = 16
 /** Whether programs that this node starts itself can be pinned. */
 export const CAN_PIN_PROGRAMS = TASKSET !== undefined
 
-/** The command that runs a program on these CPUs. */
 export function pinnedTo(cpus: string | undefined, command: readonly string[]): readonly string[] {
   return cpus === undefined || TASKSET === undefined ? command : [TASKSET, '--cpu-list', cpus, ...command]
 }

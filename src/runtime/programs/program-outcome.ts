@@ -34,7 +34,6 @@ interface OutcomeContext {
   readonly scratchDir: string
 }
 
-/** Determines a finished program's outcome and collects its results. */
 export async function programOutcome(end: ProgramEnd, context: OutcomeContext): Promise<TaskOutcome> {
   const { limits } = context.task
   const { collect, signal } = context.io

@@ -28,7 +28,6 @@ export async function startInterpreter(snapshotPath: string | undefined): Promis
   return seal(await coldStart(BASE))
 }
 
-/** Takes a memory snapshot of a prepared interpreter. */
 export async function takeSnapshot(): Promise<Uint8Array> {
   return (await coldStart({ ...BASE, _makeSnapshot: true })).makeMemorySnapshot()
 }

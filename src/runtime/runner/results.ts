@@ -7,7 +7,6 @@ export type Files = ReadonlyArray<readonly [path: string, bytes: Uint8Array]>
 /** Result files in path order, or why they may not leave the sandbox. */
 export type RunnerResults = { readonly files: Files } | { readonly stop: StopKind; readonly message: string }
 
-/** Entries of an in-memory directory. */
 type Entries<Node> = Iterable<readonly [name: string, node: Node]>
 
 /**

@@ -37,7 +37,6 @@ export type Runner = Pick<
   'send' | 'kill' | 'pause' | 'resume' | 'freeze' | 'thaw' | 'limitMemory' | 'residentBytes' | 'cpuMs' | 'newCpuMs'
 >
 
-/** A sandboxed child process and its pipes. */
 export class RunnerProcess {
   readonly #child: ChildProcess
   readonly #stdin: Writable
@@ -328,7 +327,6 @@ export async function startRunner(
   })
 }
 
-/** The error of a runner that ended before it was ready. */
 export function startError({ code, signal, stderr }: RunnerExit): Error {
   return new Error(`the runner ended while starting (${signal ?? `code ${code}`}): ${stderr.trim().slice(-500)}`)
 }

@@ -307,7 +307,6 @@ function reportFailure(report: DoneReport, limits: Limits, entrypoint: string, l
   return appFailure('EXIT_NONZERO', `exited with code ${report.exit}${last === '' ? '' : `: ${last}`}`, report.exit)
 }
 
-/** For a runner that ended in the middle of a task. */
 function crashFailure(exit: RunnerExit, limits: Limits): Failure {
   if (/out of memory|allocation failed/i.test(exit.stderr)) return memoryFailure(limits)
   const how = exit.signal !== null ? `by ${exit.signal}` : `with code ${exit.code}`

@@ -2,7 +2,6 @@ import type { Reason } from '../../model/reasons.ts'
 import type { JobShare } from './fair-share.ts'
 import type { RunGate } from '../../model/task.ts'
 
-/** A task's resource requirements. */
 export interface TaskNeeds {
   /** The owner's commands have no suspension timeout, and no sandbox queues them. Default: a chunk. */
   readonly kind?: 'chunk' | 'command'
@@ -41,7 +40,6 @@ const NEXT_STAGES: Readonly<Record<Stage, readonly Stage[]>> = {
   running: []
 }
 
-/** One task's place in `Admission`. */
 export class AdmissionEntry implements RunGate {
   /** undefined while its content is downloading */
   readonly needs: TaskNeeds | undefined

@@ -10,7 +10,6 @@ type Request = CommandRunOptions & Pick<CommandRequest, 'cwd' | 'template' | 'co
 
 const MAX_PROGRAMS = 32
 
-/** The manifest of the app that runs these commands. */
 export function mapManifest(request: Request): Manifest {
   const { template, commands, network = false, cores, memoryGiB, gpus = 0 } = request
   const [program = ''] = (template.words[0] ?? '').trim().split(/\s+/)

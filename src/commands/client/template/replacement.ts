@@ -9,7 +9,6 @@ export interface Value {
   readonly file?: LocalFile
 }
 
-/** The input of one command. */
 export interface Arguments {
   /** counts from 1 */
   readonly seq: number

@@ -56,7 +56,6 @@ interface Ending {
   readonly failure?: CommandFailure
 }
 
-/** One run of a task's process. */
 export interface CheckpointedRun<End extends Ending> {
   readonly launcher: Launcher
   /** for temporary copies */

@@ -54,7 +54,6 @@ interface FrameListener {
   readonly onControl: (type: string, payload: string) => void
 }
 
-/** Splits what a persistent process writes into frames. */
 export class ProcessFrameParser {
   readonly #listener: FrameListener
   #partialHeader: Buffer | undefined

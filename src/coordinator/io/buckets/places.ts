@@ -15,7 +15,6 @@ import type { StorageIo } from '../storage-io.ts'
 export interface OpenedBucket {
   readonly store: RemoteStore
   readonly objects: BucketObjects
-  /** display name */
   readonly name: string
 }
 

@@ -70,7 +70,6 @@ export class JobContentLocks {
     return await work(content).finally(() => content.close())
   }
 
-  /** Releases all locks of a finished job. */
   releaseJob(jobId: string): void {
     this.#noteChange()
     const steps = this.#steps.get(jobId) ?? new Set()

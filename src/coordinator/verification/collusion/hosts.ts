@@ -29,7 +29,6 @@ export function independentAmong(workers: readonly WorkerView[]): number {
 
 const MAX_SAMPLES = 32
 
-/** Workers grouped by host. */
 export class HostIndex {
   readonly #byHost = new Map<string, WorkerView[]>()
   readonly #groups: readonly (readonly WorkerView[])[]

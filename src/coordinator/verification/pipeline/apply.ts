@@ -331,7 +331,6 @@ function awaitLateResults(turn: Turn, job: Job, chunk: Chunk): void {
   if (!job.late.has(chunk.index)) forgetFiles(chunk)
 }
 
-/** Drops late results after the grace period. */
 export function dropOverdueResults(turn: Turn, job: Job): void {
   const why = reason('RESULT_UNAVAILABLE', 'it was not here soon after its chunk was decided by other results')
   for (const chunk of chunksAt(job, job.late))

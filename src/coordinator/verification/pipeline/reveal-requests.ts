@@ -27,7 +27,6 @@ import { forgetDraws } from '../collusion/check-draws.ts'
 /** A message this soon after a request may have crossed it, as when the coordinator was suspended. */
 const IN_FLIGHT_MS = 1000
 
-/** Handles a worker's commitment to a result. */
 export function onCommit(turn: Turn, worker: string, commit: Commit): void {
   const found = findAttempt(turn.state, worker, commit.attempt)
   if (found === undefined) {
@@ -160,7 +159,6 @@ function keepForBatch(turn: Turn, found: AttemptContext): void {
   turn.saveChunk(job, chunk)
 }
 
-/** Sends or repeats a reveal request. */
 export function askForReveal(turn: Turn, found: AttemptContext<CommittedAttempt>): void {
   const { worker, commitment, reveal } = found.attempt
   reveal.since ??= reveal.askedAt ?? turn.now

@@ -9,7 +9,6 @@ const MAX_SIGHTINGS = 4
 /** One way in which two results differ. */
 export type SeenPart = Omit<DifferenceKind, 'sightings' | 'isRepeat'> & Pick<Sighting, 'size' | 'rule'>
 
-/** Two results that were compared. */
 export interface ComparedPair {
   /** the untrusted hosts that are alone in having one of the two */
   readonly suspects: readonly string[]

@@ -29,7 +29,6 @@ export function StepBadge({ step }: { step: Step }) {
   return <State tone={tone}>{word}</State>
 }
 
-/** A chunk's attempts, log and result. */
 export function ChunkDrawer({ job, chunk, onClose }: { job: ListedJob; chunk?: number; onClose: () => void }) {
   const Content = job.run?.isCommandJob === true ? LogViewer : ChunkPage
   return (

@@ -33,7 +33,6 @@ function useJobs(text: string): UseQueryResult<JobListResponse> {
   return isWhole || found.isPending ? newest : found
 }
 
-/** Jobs that match a server-side filter. */
 export const useFilteredJobs = (filter: object | undefined): UseQueryResult<JobListResponse> =>
   useQuery({
     queryKey: ['/v1/computing/jobs/filter', filter],

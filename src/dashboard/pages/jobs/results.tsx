@@ -9,7 +9,6 @@ import { bytes, countOf, hasEnded, stateOf } from '../../format.ts'
 import { type PartialResult, rangesText } from '../../../model/partial-result.ts'
 import { act } from '../../parts/act.ts'
 
-/** A job's output files, with previews. */
 export function ResultsPanel({ job }: { job: ListedJob }) {
   const isDone = stateOf(job) === 'COMPLETED'
   const results = useApiQuery<Output>(isDone ? `/v1/computing/jobs/${job.id}/results` : undefined)

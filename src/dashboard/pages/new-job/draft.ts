@@ -7,7 +7,6 @@ import { quotedForPasting } from '../../parts/command.tsx'
 import type { Values } from '../../parts/schema-form.tsx'
 import { commandOfJob } from './command-app.ts'
 
-/** State of the new job form. */
 export interface Draft {
   readonly name: string
   /** source template; cleared when one of its values is removed */
@@ -183,7 +182,6 @@ export function bodyOf({ name, kind, command, ...draft }: Draft, app: string, fi
 /** Strings that `--param` would parse as JSON unless quoted. */
 const LIKE_JSON = /^\s*(["[{]|([-+.\deE]+|true|false|null)\s*$)/
 
-/** The equivalent CLI command. */
 export function commandOf(draft: Draft, files: readonly File[]): string {
   const { name, kind, command, app, partitioner, assembler, params, address, secret } = draft
   const { destination, config } = outputOf(draft)

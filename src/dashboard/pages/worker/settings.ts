@@ -9,7 +9,6 @@ export type Schedule = OwnerRules['schedule']
 interface SettingsResponse {
   /** explicitly configured values */
   readonly settings: OwnerSettings
-  /** effective rules */
   readonly rules: OwnerRules
 }
 

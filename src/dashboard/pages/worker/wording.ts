@@ -9,7 +9,6 @@ export function labName({ coordinatorNames: names = {} }: WorkerStatus, peer: st
   return isUnique ? name : coordinatorLabel(peer, name)
 }
 
-/** Whose job it is. */
 export function submitterName(status: WorkerStatus, job: { coordinator: string; isOfMember?: boolean }): string {
   return `${job.isOfMember === true ? 'a member of ' : ''}${labName(status, job.coordinator)}`
 }

@@ -76,7 +76,6 @@ export function isDecoded({ codec_type: type }: StreamFacts): boolean {
   return type === 'video' || type === 'audio'
 }
 
-/** How one stream is decoded and compared. */
 export interface Decoding {
   /** ffmpeg's output options */
   readonly args: readonly string[]

@@ -38,5 +38,4 @@ export const formatOf = (path: string): RowFormat => FORMATS[extensionOf(path)] 
 /** The magic number, and the first byte of the page header or footer that follows it. */
 export const PARQUET_START = Buffer.from('PAR1\x15')
 
-/** The delimiter that a file name implies. */
 export const delimiterOf = (path: string): string | undefined => (formatOf(path) === 'tsv' ? '\t' : undefined)

@@ -1,6 +1,5 @@
 import { errorView, NightshiftError } from '../../../model/errors.ts'
 
-/** An RPC request or reply. */
 export type EngineRpcMessage =
   | { readonly call: number; readonly method: string; readonly args: readonly unknown[] }
   | { readonly reply: number; readonly value?: unknown; readonly error?: ReturnType<typeof errorView> }

@@ -24,7 +24,6 @@ export class ReportedFailure extends Error {
   }
 }
 
-/** A file's display name and its path on disk. */
 export interface ProgramFile {
   readonly name: string
   readonly path: string
@@ -64,7 +63,6 @@ export function filesBelow(dir: string): readonly ProgramFile[] {
     .sort((a, b) => (a.name < b.name ? -1 : 1))
 }
 
-/** The input files of the job. */
 export function sourceFiles(): readonly ProgramFile[] {
   return filesBelow(variable('SOURCE_DIR'))
 }
@@ -192,7 +190,6 @@ export async function call(name: string, args: readonly string[], onLine?: (line
   return Buffer.concat(output).toString('utf8')
 }
 
-/** An external program failed. */
 export class CallFailure extends Error {
   readonly lines: readonly string[]
 

@@ -171,7 +171,6 @@ export class OrderEvidence {
     return [a, b, c].filter(part => part !== undefined).join(mark)
   }
 
-  /** The strptime format of the example in an order. */
   formatFor(order: DateOrder): string {
     const { c, mark } = this.example ?? {}
     const letters = order.replace('y', c === undefined ? '' : c.length === 4 ? 'Y' : 'y')

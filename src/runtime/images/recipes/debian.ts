@@ -4,7 +4,6 @@ import { NightshiftError } from '../../../model/errors.ts'
 import { totalSize } from '../../../model/files.ts'
 import { runOrThrow, runTool } from './programs.ts'
 
-/** A package version resolved by apt. */
 interface DebianPackage {
   readonly name: string
   readonly version: string
@@ -12,7 +11,6 @@ interface DebianPackage {
   readonly size: number
 }
 
-/** Reports the progress of a build step. */
 export type BuildProgressReporter = (text: string, progress?: { readonly done: number; readonly total: number }) => void
 
 export interface BuildControl {

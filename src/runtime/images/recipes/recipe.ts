@@ -109,7 +109,6 @@ const RecipeSchema = Type.Object(
   { additionalProperties: false }
 )
 
-/** The specification of an image build. */
 export interface Recipe extends Static<typeof RecipeSchema> {
   /** base directory of its paths; absolute, because build tools run elsewhere */
   readonly dir: string
@@ -217,7 +216,6 @@ export function installAdvice(recipe: Recipe | undefined): string | undefined {
 /** Prefix of images that are built locally from the recipe in the app's directory. */
 export const LOCAL_IMAGE_PREFIX = 'localhost/'
 
-/** The name of an app's locally built image. */
 export function localImageName(app: string): string {
   return `${LOCAL_IMAGE_PREFIX}${app.toLowerCase().replace(/[^a-z0-9]+/g, '-')}:1`
 }

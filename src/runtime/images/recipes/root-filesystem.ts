@@ -14,7 +14,6 @@ const UNNEEDED_LIBRARIES = ['dri', 'gconv']
 /** Libraries that update-alternatives would link into place. */
 const ALTERNATIVES = ['blas', 'lapack']
 
-/** The multiarch library directories under `root`. */
 export async function libraryDirectories(root: string): Promise<readonly string[]> {
   const found: string[] = []
   for (const parent of ['lib', 'usr/lib'])

@@ -27,7 +27,6 @@ interface Budget {
   all: number
 }
 
-/** The prefetch of one Python package. */
 interface Walk extends Budget {
   readonly suffix: string
   subpackages: number

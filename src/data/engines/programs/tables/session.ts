@@ -177,7 +177,6 @@ export class TableSession {
 export const tableFiles = (files: readonly ProgramFile[]): readonly ProgramFile[] =>
   dataFiles(files).filter(({ path }) => statSync(path).size > 0)
 
-/** The format that a file name implies, if it is one of tables. */
 export function tableFormatOf(path: string): 'csv' | 'jsonl' | 'parquet' | undefined {
   const format = formatOf(path)
   if (format === 'tsv' || extensionOf(path) === '.txt') return 'csv'
