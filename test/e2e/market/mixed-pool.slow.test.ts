@@ -1,5 +1,5 @@
 import { readdir } from 'node:fs/promises'
-import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { FORGER, pardonForger, runWithForger } from './mixed-pool.ts'
 import type { JobView } from '../../../src/model/job.ts'
 import { UserMachines } from '../../support/user-machines.ts'
@@ -21,21 +21,13 @@ describe.runIf(hasNetworks && process.arch === 'x64')(
     beforeAll(async () => {
       machines = await UserMachines.make()
       pool = await VolunteerPool.start(machines, '--no-containers')
-      await pool.add(['native', 'native', 'native', 'native'])
+      await pool.add(['native', 'native', 'native', 'haswell', 'haswell', 'nehalem'])
       await pool.install('test/support/ensemble')
+      await machines.output(`seq ${CHUNKS} >seeds.txt`)
     }, 900_000)
     afterAll(async () => await machines.close())
 
-    it('strikes one that changes a single value, if its checkers have the same CPU', { timeout: 900_000 }, async () => {
-      await machines.output('seq 101 104 >seeds.txt')
-      await runWithForger(pool, 'ensemble', SEEDS, FORGERY)
-      expect((await pool.workers()).filter(({ strikes }) => strikes > 0).map(({ name }) => name)).toEqual([FORGER])
-      await pardonForger(pool)
-    })
-
-    it('pays the honest ones, and catches that forger among other CPUs', { timeout: 900_000 }, async () => {
-      await pool.add(['haswell', 'haswell', 'nehalem'])
-      await machines.output(`seq ${CHUNKS} >seeds.txt`)
+    it('pays the honest ones, and catches one that changes a single value', { timeout: 900_000 }, async () => {
       job = await runWithForger(pool, 'ensemble', SEEDS, FORGERY)
       await pardonForger(pool)
       expect(job.referenceRuns).toBe(0)
@@ -69,3 +61,14 @@ describe.runIf(hasNetworks && process.arch === 'x64')(
     )
   }
 )
+
+it.runIf(hasNetworks && process.arch === 'x64')('strikes that forger if its checkers have the same CPU', async () => {
+  const machines = await UserMachines.make()
+  onTestFinished(async () => await machines.close())
+  const pool = await VolunteerPool.start(machines)
+  await pool.add(['native', 'native', 'native'])
+  await pool.install('test/support/ensemble')
+  await machines.output('seq 4 >seeds.txt')
+  await runWithForger(pool, 'ensemble', SEEDS, FORGERY)
+  expect((await pool.workers()).filter(({ strikes }) => strikes > 0).map(({ name }) => name)).toEqual([FORGER])
+})
