@@ -121,7 +121,9 @@ describe.skipIf(CONTAINER_SKIP_REASON !== undefined)('container lifecycle', () =
     expect((await rig.run(withApp, 'true')).outcome.ok).toBe(true)
     const Image = `localhost/nightshift/image:${withApp.image.config.sha256}`
     const probe = await (await rig.engine()).api.createContainer({ Image, Cmd: ['true'] })
-    onTestFinished(async () => await probe.remove())
+    onTestFinished(async () => {
+      await probe.remove()
+    })
     await expect(containerAppDir(probe, AbortSignal.abort())).rejects.toMatchObject({ code: 'ABORT_ERR' })
   })
 
