@@ -53,7 +53,8 @@ describe.runIf(await canBrowse('chromium'))('a lending tab', () => {
     await setCores(tab, 1)
     await expect.poll(async () => await frameCount(tab)).toBe(1)
     const asksBeforeLeaving = "!dispatchEvent(new Event('beforeunload', { cancelable: true }))"
-    expect(await tab.evaluate(asksBeforeLeaving)).toBe(true)
+    // the page learns of tasks from the worker's next report
+    await expect.poll(async () => await tab.evaluate(asksBeforeLeaving)).toBe(true)
     await press(tab, 'Stop')
     expect(await frameCount(tab)).toBe(0)
     await waitForState(tab, 'stopped')
