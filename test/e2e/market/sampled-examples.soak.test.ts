@@ -81,7 +81,8 @@ describe.runIf((await whyNoNetworks()) === undefined)('on volunteers', { timeout
     const state = async () => await stateIn<{ pairs: Accepted; distrusted: string[] }>('match.json')
     const pairs = async () => Object.values((await state()).pairs ?? {})
 
-    const job = await runScript('chess-match', '--min-pairs 60 --seconds 0.2', async () => (await pairs()).length)
+    // Each honest volunteer is a newcomer for 20 pairs, and half of its next ones are still checked.
+    const job = await runScript('chess-match', '--min-pairs 100 --seconds 0.2', async () => (await pairs()).length)
     expect(job).toMatchObject({ state: 'COMPLETED', strikes: 0, verification: { plausibleOnly: true } })
     expect(job.verification.achieved).toBeUndefined()
     expect(job.verification.checks.revoked).toBeGreaterThan(0)
