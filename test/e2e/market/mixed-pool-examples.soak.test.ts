@@ -32,7 +32,8 @@ describe.runIf(hasNetworks && canHideFeatures)('on volunteers whose CPUs differ'
     const job = await runWithForger(pool, 'video', '--input videos', ['main.sh', 'scale=-2', box])
     expect(job.verification.differences?.map(({ largest }) => largest?.place).join()).toMatch(/frame 14\b/)
     await pardonForger(pool)
-    await expectHonestDifferences(pool, 'video', '--input videos')
+    // Only one host differs, which could be a forger, so the remedy need not propose a rule.
+    await expectHonestDifferences(pool, 'video', '--input videos', /nightshift job (update|retry) /)
   })
 
   it('feature-extraction pays the honest ones, and catches one that changes a single value', async () => {
@@ -45,6 +46,6 @@ describe.runIf(hasNetworks && canHideFeatures)('on volunteers whose CPUs differ'
     await runWithForger(pool, 'feature-extraction', options, ['main.py', result, forged])
     await machines.output('jq -r .text out/vectors.jsonl | cmp - texts.txt')
     await pardonForger(pool)
-    await expectHonestDifferences(pool, 'feature-extraction', options)
+    await expectHonestDifferences(pool, 'feature-extraction', options, /--tolerance|--determinism|--compare/)
   })
 })

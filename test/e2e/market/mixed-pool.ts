@@ -35,9 +35,15 @@ export async function pardonForger(pool: VolunteerPool): Promise<void> {
 }
 
 /** Shows that the machines' results differ in content: without a tolerance, they are told apart but not struck. */
-export async function expectHonestDifferences(pool: VolunteerPool, app: string, options: string): Promise<void> {
+export async function expectHonestDifferences(
+  pool: VolunteerPool,
+  app: string,
+  options: string,
+  remedy: RegExp
+): Promise<void> {
   const { strikes, verification, warnings } = await pool.run(app, `${options} --tolerance 0`)
   expect(new Set(verification.differences?.map(({ largest }) => largest?.severity))).toEqual(new Set(['near']))
   expect(strikes).toBe(0)
-  expect(warnings.join()).toMatch(/results of chunk \d+ differ.*(--tolerance|--determinism|--compare)/s)
+  expect(warnings.join()).toMatch(/results of chunk \d+ differ/)
+  expect(warnings.join()).toMatch(remedy)
 }
