@@ -12,10 +12,18 @@
 
 static int level;
 
+// the C library's signal(), under its other name
+extern sighandler_t bsd_signal(int number, sighandler_t handler);
+
+// A program's own crash handler would take every CPUID for a crash.
+sighandler_t signal(int number, sighandler_t handler) {
+  return number == SIGSEGV && level != 0 ? SIG_DFL : bsd_signal(number, handler);
+}
+
 static void answer_cpuid(int number, siginfo_t *info, void *context) {
   greg_t *registers = ((ucontext_t *)context)->uc_mcontext.gregs;
   if (info->si_code != SI_KERNEL || *(unsigned short *)registers[REG_RIP] != 0xa20f) {
-    signal(number, SIG_DFL);
+    bsd_signal(number, SIG_DFL);
     return;
   }
   unsigned leaf = registers[REG_RAX], subleaf = registers[REG_RCX], a, b, c, d;
