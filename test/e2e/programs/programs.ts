@@ -131,6 +131,8 @@ export const IN_CI = ['povray', 'hmmer', 'minimap2']
 
 /** A program whose user starts with `map --test`. */
 export interface TestedProgram extends Program {
+  /** Some CPUs change a last digit in a way that `map --test` cannot imitate. */
+  readonly hasUnseenDifferences?: boolean
   /** options of the line that the test prints, which nobody wrote */
   readonly finds?: RegExp
 }
@@ -167,7 +169,8 @@ export const TESTED_PROGRAMS: readonly TestedProgram[] = [
     line: "'genes/*.phy' -- iqtree2 -s {} -m GTR+G -seed 1",
     // the log-likelihood rises by less than the default tolerance
     forgery: `for file in genes/*.iqtree; do awk '/^Log-likelihood of the tree/ { $5 = sprintf("%.4f", $5 + 0.05) } 1' $file >/tmp/t; cp /tmp/t $file; done`,
-    finds: /--check '\*\.treefile'.* --determinism bitwise/
+    finds: /--check '\*\.treefile'.* --determinism bitwise/,
+    hasUnseenDifferences: true
   },
   {
     name: 'ngspice',
@@ -204,7 +207,8 @@ export const TESTED_PROGRAMS: readonly TestedProgram[] = [
     image: 'solvers',
     line: "'mol?.xyz' -- xtb {} --opt --namespace {.}",
     // the energy is 1 hartree lower
-    forgery: "sed -i '2s/energy: -/energy: -1/' ./*.xtbopt.xyz"
+    forgery: "sed -i '2s/energy: -/energy: -1/' ./*.xtbopt.xyz",
+    hasUnseenDifferences: true
   },
   {
     name: 'calculix',

@@ -36,12 +36,19 @@ describe.runIf(hasNetworks && process.arch === 'x64')("other people's programs, 
       const pasted = { ...program, line: tested.line.replace(/^.*? --trust open /, '') }
       const honest = await lab.run(pasted)
       expect(honest, honest.stderr).toMatchObject({
-        ...{ code: 0, struck: [], refused: [], paid: lab.pool.names },
-        job: { warnings: [], verification: { suspect: false, coverage: { compared: honest.job.chunks.total } } }
+        ...{ code: 0, struck: [], paid: lab.pool.names },
+        job: { verification: { suspect: false } }
       })
+      const isComplete = program.hasUnseenDifferences !== true
+      if (isComplete)
+        expect(honest, honest.stderr).toMatchObject({
+          refused: [],
+          job: { warnings: [], verification: { coverage: { compared: honest.job.chunks.total } } }
+        })
       const forged = await lab.runWithForger(pasted)
       await lab.pool.json(`node pardon ${FORGER}`)
-      expect(forged, forged.stderr).toMatchObject({ code: 0, refused: [FORGER] })
+      const refused = isComplete ? [FORGER] : expect.arrayContaining([FORGER])
+      expect(forged, forged.stderr).toMatchObject({ code: 0, refused })
       expect(forged.paid).not.toContain(FORGER)
       console.log(
         `${program.name}: ${honest.job.referenceRuns} reference runs, ${honest.job.executions} in all; ${tested.line}`
