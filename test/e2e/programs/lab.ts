@@ -163,7 +163,7 @@ export async function expectRightChecks(lab: Lab, program: Program): Promise<voi
   expect(forged, forged.stderr).toMatchObject({ code: 0, refused: expect.arrayContaining([FORGER]) })
   expect(forged.paid).not.toContain(FORGER)
   expect(forged.struck.filter(name => name !== FORGER)).toEqual([])
-  const hasOtherCpuDiffered = program.isChaotic === true && forged.refused.length > 1
+  const hasOtherCpuDiffered = (program.isChaotic ?? program.hasUnseenDifferences) === true && forged.refused.length > 1
   if (!hasOtherCpuDiffered) expect(forged.job.warnings.join()).not.toContain('Next time')
   if (forged.struck.length > 0) expect(forged.stderr).toMatch(/host1 \S+ got a strike/)
   console.log(`${program.name}: paid ${honest.paid.join()}; forger struck: ${forged.struck.length > 0}; ${remedy}`)

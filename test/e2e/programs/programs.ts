@@ -12,6 +12,8 @@ export interface Program {
   readonly forgery: string
   /** the volunteers of some CPU cannot be paid, because they really get another result */
   readonly isChaotic?: true
+  /** Some CPUs change a last digit in a way that `map --test` cannot imitate. */
+  readonly hasUnseenDifferences?: true
 }
 
 const python = (code: string): string => `python3 -c 'import glob; ${code}'`
@@ -131,8 +133,6 @@ export const IN_CI = ['povray', 'hmmer', 'minimap2']
 
 /** A program whose user starts with `map --test`. */
 export interface TestedProgram extends Program {
-  /** Some CPUs change a last digit in a way that `map --test` cannot imitate. */
-  readonly hasUnseenDifferences?: boolean
   /** options of the line that the test prints, which nobody wrote */
   readonly finds?: RegExp
 }
