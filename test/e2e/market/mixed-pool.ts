@@ -44,6 +44,5 @@ export async function expectHonestDifferences(
   const { strikes, verification, warnings } = await pool.run(app, `${options} --tolerance 0`)
   expect(new Set(verification.differences?.map(({ largest }) => largest?.severity))).toEqual(new Set(['near']))
   expect(strikes).toBe(0)
-  expect(warnings.join()).toMatch(/results of chunk \d+ differ/)
-  expect(warnings.join()).toMatch(remedy)
+  expect(warnings.join()).toMatch(new RegExp(`results of chunk \\d+ differ.*(${remedy.source})`, 's'))
 }
