@@ -225,9 +225,12 @@ it('expires when its reader is gone', async () => {
   const read = async () =>
     await fetch(`${url}${ROUTES}/${id}/events`, { headers: { authorization: `Bearer ${token}` } })
   const { body } = await read()
-  // the job's first status comes from the tick that notes its reader
-  for await (const bytes of body as unknown as AsyncIterable<Uint8Array>)
-    if (Buffer.from(bytes).includes('status')) break
+  // The first status may be older than the reader. One with this request comes from a tick that has noted the reader.
+  let request: Promise<unknown> | undefined
+  for await (const bytes of body as unknown as AsyncIterable<Uint8Array>) {
+    if (Buffer.from(bytes).includes('"running":1')) break
+    await (request ??= cluster.api.call('POST', `${ROUTES}/${id}/requests`, { requests: [perlRequest(1, 'sleep 99')] }))
+  }
   const isCancelled = async () =>
     JSON.stringify(await cluster.api.call('GET', `/v1/computing/jobs/${id}`)).includes('CANCELLED')
   await vi.waitUntil(isCancelled, { ...PATIENT, interval: 500 })
