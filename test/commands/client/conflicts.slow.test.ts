@@ -102,6 +102,21 @@ describe('a file that several commands change', () => {
     expect(sh('cat rows')).toMatch(expected)
   })
 
+  it('gets the row of a command that had the database open during a commit, without using a try', async () => {
+    const marks = sharedDirectory()
+    const files = {
+      'step.sh': 'sqlite3 a.db ".system sh wait.sh $1" "insert into t values($1)"',
+      'wait.sh': `cd ${marks}; touch $1; until [ -e $(($1 + 1)) ]; do sleep 0.1; done`
+    }
+    const { map, sh, cwd } = await project(files, { command: 'sh step.sh', values: [1, 2], jobs: 2, overwrite: true })
+    sh('sqlite3 a.db "create table t(n)"')
+    const empty = readFileSync(join(cwd, 'a.db'))
+    const committed = until(async () => !readFileSync(join(cwd, 'a.db')).equals(empty))
+    const [summary] = await Promise.all([map(), committed.then(() => writeFileSync(join(marks, '3'), ''))])
+    expect(summary).toMatchObject({ succeeded: 2, failed: 0 })
+    expect(sh('sqlite3 a.db "select n from t"')).toBe('1\n2\n')
+  })
+
   it('has one opening bracket if all commands found it missing', async () => {
     const files = { 'step.sh': 'c=[; [ -s rows ] && c=,; sleep 1; echo $c$1 >>rows' }
     const { map, sh } = await project(files, { command: 'sh step.sh', values: numbers(3), jobs: 3 })

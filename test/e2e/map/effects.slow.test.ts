@@ -16,7 +16,9 @@ beforeAll(async () => {
   machines = await UserMachines.make()
   await machines.output(`mkdir -p bin template/project; echo 'exec curl -s -d "$1" $U' >bin/post
     echo 'until [ $(curl -s $U | wc -l) -ge $1 ]; do sleep .2; done' >bin/await
-    echo 'export U=$U/met; post here; await $1' >bin/meet; chmod +x bin/*`)
+    echo 'export U=$U/met; post here; await $1' >bin/meet
+    echo 'sqlite3 -cmd ".timeout 9000" a.db "pragma journal_mode=memory; insert into t values($1)" >/dev/null' >bin/insert
+    chmod +x bin/*`)
   writeFileSync(machines.path('server.py'), fixture('effect-server.py'))
   server = machines.start(`exec python3 server.py ${IS_ROOT ? '0.0.0.0' : '127.0.0.1'} socket`)
   port = Number(String(await once(server.stdout ?? server, 'data')))
@@ -106,9 +108,10 @@ it.runIf(IS_ROOT).each([
 
 it('keeps every version if a commit replaces a file before another machine has fetched it', async () => {
   await needDesktop()
+  // Both commands of the laptop close the database before its first commit.
   const { stdout, stderr } = await map(`
-    S 'if [ $HOSTNAME = desktop ]; then post $1; U=$U/committed await 1; else await 1; fi
-      sqlite3 a.db "insert into t values($1)"'
+    S 'meet 4; [ $HOSTNAME != desktop ] || U=$U/committed await 1
+      sqlite3 a.db "insert into t values($1)"; U=$U/inserted meet 2'
     sqlite3 a.db 'create table t(n)'; cp a.db empty
     (while cmp -s a.db empty; do sleep .2; done; U=$U/committed post yes) &
     N --retries 1 ./s ::: 1 2 3 4; for d in a*.db; do sqlite3 $d 'select * from t'; done | sort -u`)
