@@ -1,5 +1,5 @@
 // Builds dist/ unless it is newer than everything that a build reads. With "--proto" it only generates the message
-// types, which is all that unit tests need.
+// types, which is all that unit tests need. With "--types" it only bundles the declarations of the current build.
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { readdirSync, statSync } from 'node:fs'
@@ -33,6 +33,8 @@ const unlock = await lock('node_modules/.build', {
 })
 if (process.argv.includes('--proto')) {
   await runIfStale('proto', 'src/protocol/blob.ts', ['src/protocol/control.proto', 'src/protocol/blob.proto'])
+} else if (process.argv.includes('--types')) {
+  await runIfStale('build:types', 'dist/index.d.ts', ['dist/licenses.txt', 'scripts/types.mjs'])
 } else {
   // directories count too, since only they show that a file was removed
   const sources = readdirSync('src', { recursive: true, encoding: 'utf8' }).map(name => join('src', name))

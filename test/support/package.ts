@@ -9,7 +9,7 @@ const cwd = join(import.meta.dirname, '../..')
 export async function packageFile(dir: string): Promise<string> {
   const released = process.env['NIGHTSHIFT_TEST_PACKAGE']
   if (released !== undefined) return released
-  await run('node', ['scripts/types.mjs'], { cwd })
+  await run('node', ['scripts/build-when-changed.mjs', '--types'], { cwd })
   // Skip the prepack build, because other tests are using dist/.
   const { stdout } = await run('npm', ['pack', '--ignore-scripts', '--silent', '--pack-destination', dir], { cwd })
   return join(dir, stdout.trim())
