@@ -1,4 +1,5 @@
 import { once } from 'node:events'
+import https from 'node:https'
 import { connect, type Socket } from 'node:net'
 import { text } from 'node:stream/consumers'
 import tls from 'node:tls'
@@ -84,8 +85,12 @@ it.each([false, true])('drains the large body of a rejected request (TLS: %s)', 
 
 it('closes a connection on TLS handshake timeout', async () => {
   const pem = selfSignedCertificate()
-  const hurried = { cert: pem, key: pem, handshakeTimeout: 1 }
-  const server = createServer('coordinator', createLogger('silent'), { tls: hurried })
+  // Node's default is two minutes.
+  const hurried = vi
+    .spyOn(https, 'createServer')
+    .mockImplementation((options, listener) => new https.Server({ ...options, handshakeTimeout: 1 }, listener))
+  const server = createServer('coordinator', createLogger('silent'), { tls: { cert: pem, key: pem } })
+  expect(hurried).toHaveBeenCalledOnce()
   onTestFinished(async () => await server.close())
   const { port } = new URL(await server.listen({ host: '127.0.0.1', port: 0 }))
   expect(await text(connect(Number(port), '127.0.0.1'))).toBe('')
