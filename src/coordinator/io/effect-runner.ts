@@ -47,8 +47,8 @@ export class EffectRunner {
   readonly #steps = new Map<string, AbortController>()
   /** running result fetches and their keys */
   readonly #fetches = new Map<AbortController, string>()
-  /** open jobs whose consumed events are being read */
-  readonly #releasing = new Set<string>()
+  /** open jobs whose consumed events are being read, and whether another read was requested since */
+  readonly #releasing = new Map<string, boolean>()
   readonly #checkpoints: CheckpointTransfers
   readonly #work = new Set<Promise<void>>()
   readonly #closing = new AbortController()
@@ -186,7 +186,7 @@ export class EffectRunner {
           if (!signal.aborted) io.post({ kind: 'paid-read', jobId: effect.jobId, read })
         })
       case 'read-consumed':
-        return this.#readConsumed(effect)
+        return this.#readConsumed(effect.jobId, effect.bytes)
       case 'fetch-results':
         return this.#fetchResults(effect)
       case 'fetch-checkpoint':
@@ -212,14 +212,25 @@ export class EffectRunner {
     this.#startStep(effect.jobId, async (_, signal) => await direct.drain(signal))
   }
 
-  #readConsumed({ jobId, bytes }: Extract<CoordinatorEffect, { readonly kind: 'read-consumed' }>): void {
-    if (this.#releasing.has(jobId)) return
-    this.#startStep(jobId, async ({ record }) => {
-      this.#releasing.add(jobId)
-      const read = await readConsumed(this.#io, record, bytes).finally(() => this.#releasing.delete(jobId))
-      if (read === undefined) return
-      this.#io.post(read)
-      if (bytes !== undefined) this.#collectGarbage()
+  /** A request during a read is repeated after it, since that read may have seen an older cursor. */
+  #readConsumed(jobId: string, bytes?: number): void {
+    if (this.#releasing.has(jobId)) {
+      this.#releasing.set(jobId, true)
+      return
+    }
+    this.#startStep(jobId, async ({ record }, signal) => {
+      this.#releasing.set(jobId, false)
+      try {
+        const read = await readConsumed(this.#io, record, bytes)
+        if (read === undefined) return
+        this.#io.post(read)
+        if (bytes !== undefined) this.#collectGarbage()
+      } finally {
+        const isRequested = this.#releasing.get(jobId) === true
+        this.#releasing.delete(jobId)
+        // without `bytes`, as the request for disk space is periodic
+        if (isRequested && !signal.aborted) this.#readConsumed(jobId)
+      }
     })
   }
 
