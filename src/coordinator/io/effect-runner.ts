@@ -218,7 +218,7 @@ export class EffectRunner {
       this.#releasing.set(jobId, true)
       return
     }
-    this.#startStep(jobId, async ({ record }, signal) => {
+    this.#startStep(jobId, async ({ record }) => {
       this.#releasing.set(jobId, false)
       try {
         const read = await readConsumed(this.#io, record, bytes)
@@ -229,7 +229,7 @@ export class EffectRunner {
         const isRequested = this.#releasing.get(jobId) === true
         this.#releasing.delete(jobId)
         // without `bytes`, as the request for disk space is periodic
-        if (isRequested && !signal.aborted) this.#readConsumed(jobId)
+        if (isRequested && !this.#closing.signal.aborted) this.#readConsumed(jobId)
       }
     })
   }
