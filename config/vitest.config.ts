@@ -2,6 +2,7 @@ import { availableParallelism } from 'node:os'
 import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config'
 import { passedFiles, progressReporter } from '../test/tiers/tiers.ts'
 import { failureReporter } from '../test/support/failure-reporter.ts'
+import { LongFilesFirst } from '../test/tiers/sequencer.ts'
 import { outcomeReporter } from '../test/tiers/skips.ts'
 import { timeReporter } from '../test/tiers/times.ts'
 import { FULL, SOAK } from '../test/support/full.ts'
@@ -61,6 +62,7 @@ export default defineConfig({
     slowTestThreshold: 30_000,
     // many tests wait for processes and timers, so two cores need more than two workers
     maxWorkers: Math.max(4, availableParallelism()),
+    sequence: { sequencer: LongFilesFirst },
     projects: [
       project('unit', UNIT, { globalSetup: 'test/support/generate.ts' }),
       project('integration', ['*'], { exclude: testsIn([...UNIT, 'e2e', 'buckets', 'containers']) }),
