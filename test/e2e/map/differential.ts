@@ -15,6 +15,9 @@ export const linesOf = (name: string) =>
       return { script, only, code: Number(code), message }
     })
 
+/** CI runs each line in one of its places. The release runs it in the others. */
+export type Places = 'one' | 'others'
+
 /** Type, mode and content of everything below a directory. */
 function treeOf(root: string, directory = ''): readonly string[] {
   return readdirSync(join(root, directory)).flatMap(name => {

@@ -1,0 +1,3 @@
+import { testEverydayLines } from './everyday-suite.ts'
+
+testEverydayLines('others')

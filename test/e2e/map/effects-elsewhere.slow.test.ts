@@ -1,0 +1,3 @@
+import { testEffectLines } from './effect-suite.ts'
+
+testEffectLines('others')
