@@ -11,6 +11,7 @@ const MIN_DELETED_BYTES = 16 * 1024 * 1024
 const MIN_DELETED_FRACTION = 1 / 4
 /** All keys lie between these. */
 const ALL_KEYS = ['', 'g'] as const
+const NO_KEYS = ['g', 'g'] as const
 
 export class SmallBlobs {
   readonly #database: Database<Uint8Array>
@@ -72,8 +73,11 @@ export class SmallBlobs {
     for (;;) {
       const bytes = await level.approximateSize(...ALL_KEYS)
       if (this.#deletedBytes < Math.max(MIN_DELETED_BYTES, bytes * MIN_DELETED_FRACTION)) return
+      const isAmountKnown = Number.isFinite(this.#deletedBytes)
       this.#deletedBytes = 0
-      if (bytes < MIN_DELETED_BYTES / 2) return
+      if (!isAmountKnown && bytes < MIN_DELETED_BYTES / 2) return
+      // This only flushes the write buffer, which counts neither for the size nor for the levels that are compacted.
+      await level.compactRange(...NO_KEYS)
       await level.compactRange(...ALL_KEYS)
     }
   }

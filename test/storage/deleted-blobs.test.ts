@@ -6,6 +6,7 @@ import { expect, it, onTestFinished } from 'vitest'
 import { dirSize } from '../../src/runtime/hardware/usage.ts'
 import { SMALL_BLOB_BYTES } from '../../src/model/services.ts'
 import { openBlobStore } from '../../src/storage/blob-store.ts'
+import { SmallBlobs } from '../../src/storage/small-blobs.ts'
 
 it.each([
   { when: 'immediately', count: 1040, restarts: false },
@@ -24,5 +25,16 @@ it.each([
   if (restarts) await again.keepOnly(new Set([kept.sha256]))
   expect(await again.has(kept.sha256)).toBe(true)
   await again.close()
+  expect(await dirSize(dir, [], new AbortController().signal)).toBeLessThan(2 * 1024 ** 2)
+})
+
+it('reclaims the space of blobs that were deleted before they had left the write buffer', async () => {
+  const dir = await mkdtemp(join(tmpdir(), 'nightshift-deleted-'))
+  onTestFinished(async () => await rm(dir, { recursive: true }))
+  const blobs = await SmallBlobs.open(dir, {})
+  // one value stands for a group of writes, so that its deletion overtakes the flush
+  await blobs.put('a'.repeat(64), randomBytes(17 * 1024 ** 2))
+  await blobs.delete('a'.repeat(64))
+  await blobs.close()
   expect(await dirSize(dir, [], new AbortController().signal)).toBeLessThan(2 * 1024 ** 2)
 })
