@@ -144,8 +144,11 @@ describe('an open job', () => {
   it('releases consumed results beyond the quota, but remembers their keys', async () => {
     const job = await open('long')
     const data = (key: number): string => String(key).repeat(QUOTA_BYTES / 5)
-    for (let key = 0; key < 6; key++) await job.add(data(key), { key: String(key) })
-    await expect.poll(async () => (await job.status()).chunks.done, { timeout: 60_000 }).toBe(6)
+    // one at a time, so that the results come in the order of their keys
+    for (let key = 0; key < 6; key++) {
+      await job.add(data(key), { key: String(key) })
+      await expect.poll(async () => (await job.status()).chunks.done).toBe(key + 1)
+    }
     // only a paid result leaves
     await job.abort()
     await job.retry()
