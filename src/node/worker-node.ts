@@ -107,7 +107,7 @@ async function openShared(data: WorkerData, { caches, platforms, post, transport
   const beforeResult =
     options.ephemeral?.signalReachesTasks === true ? opened.add('signals', watchStopWarning()).beforeResult : undefined
   const commands = await CommandWorker.open(
-    { dataDir, isolation, state, admission, gpus, peers, log, beforeResult },
+    { dataDir, isolation, state, closing: data.closing.signal, admission, gpus, peers, log, beforeResult },
     calendar
   )
   opened.add('commands', commands)

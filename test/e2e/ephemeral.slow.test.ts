@@ -31,7 +31,14 @@ process.once('SIGCONT', () => {
   terminate('task.pids')
   setTimeout(terminate, 2000, 'all.pids')
 })
-process.once('SIGWINCH', () => setTimeout(() => process.kill(process.pid), 20))`
+process.once('SIGWINCH', () => {
+  setTimeout(() => process.kill(process.pid), 20)
+  // the worker's next turn is late, as it is behind a write to a busy disk
+  const { setImmediate } = globalThis
+  globalThis.setImmediate = (...args) => setTimeout(args.shift(), 500, ...args)
+  setTimeout(() => (globalThis.setImmediate = setImmediate), 500)
+  require('node:fs').writeFileSync(__dirname + '/signal-due', '')
+})`
 
 let machines: UserMachines
 async function expectOutput(script: string, ...lines: readonly (string | number)[]): Promise<void> {
@@ -86,7 +93,7 @@ it('fails an in-place command that exits with 0 when its step gets SIGTERM witho
   await expectOutput(
     `SLURM_STEP_ID=0 slurm_worker >/dev/null & first=$!
     await '[ "$(machines .slots)" = [1] ]'
-    map --in-place "trap 'kill -WINCH $first; exit 0' TERM; echo partial; kill \\$\\$; : {}" ::: a >/dev/null; echo $?
+    map --in-place "trap 'kill -WINCH $first; until [ -e ~/signal-due ]; do :; done; exit 0' TERM; echo partial; kill \\$\\$; : {}" ::: a >/dev/null; echo $?
     wait $first; await '[ "$(machines .name)" = [] ]'`,
     3
   )

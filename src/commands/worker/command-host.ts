@@ -16,6 +16,8 @@ export interface CommandHost {
   /** `snapshot`: behave like a remote machine; `copy`: disable overlays */
   readonly forcedView: readonly string[]
   readonly state: WorkerState
+  /** aborts as the worker begins to stop; `state` shows that only after a turn, which may wait for the disk */
+  readonly closing: AbortSignal
   readonly admission: Admission
   readonly cache: FileCache
   readonly roots: CallerRoots

@@ -26,7 +26,7 @@ import type { GpuLease } from '../../runtime/gpus/pool.ts'
 import { abortable } from '../../util/deadline.ts'
 import type { AdmissionPermit } from '../../worker/owner/admission.ts'
 import { waitForGate } from '../../worker/owner/wait-for-gate.ts'
-import { isPreempted } from '../../worker/owner/restrictions.ts'
+import { mayBeSignalled } from '../../worker/owner/restrictions.ts'
 import type { CommandHost } from './command-host.ts'
 import type { JobLink } from './job-link.ts'
 import type { QueuedCommand } from './queued-task.ts'
@@ -273,11 +273,11 @@ export class CommandRunner {
       // At shutdown every process of the session gets SIGTERM, the launcher too.
       if (failure?.code !== 'SANDBOX_CRASHED' && (failure !== undefined || exitCode !== ENDED_BY_SIGTERM)) return false
       await delay(SIGNAL_LAG_MS)
-      return host.state.draining === 'stopping'
+      return host.closing.aborted
     }
     if (exitCode > 128 || failure !== undefined) await delay(SIGNAL_LAG_MS)
     await host.beforeResult?.()
-    return isPreempted(host.state, exitCode === 0)
+    return host.closing.aborted && mayBeSignalled(host.state, exitCode === 0)
   }
 
   #reportLoss(cause: LossCause, ms = this.#task.progress.unsavedMs): void {

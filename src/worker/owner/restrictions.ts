@@ -34,12 +34,14 @@ export function whyNoNewCommands({ draining, owner }: WorkerState): Reason | und
   return owner.allowance.takesWork ? undefined : owner.allowance.reason
 }
 
-/**
- * Whether to hand back a task that ends now, because the signal that stops the worker may have ended it. Where tasks
- * are known to get that signal, even a success may be partial output.
- */
-export function isPreempted({ config: { ephemeral }, draining }: WorkerState, hasSucceeded: boolean): boolean {
-  return draining === 'stopping' && (!hasSucceeded || ephemeral?.signalReachesTasks === true)
+/** Whether to hand back a task that ends now, because the signal that stops the worker may have ended it. */
+export function isPreempted(state: WorkerState, hasSucceeded: boolean): boolean {
+  return state.draining === 'stopping' && mayBeSignalled(state, hasSucceeded)
+}
+
+/** Where tasks are known to get the worker's stop signal, even a success may be partial output. */
+export function mayBeSignalled({ config: { ephemeral } }: WorkerState, hasSucceeded: boolean): boolean {
+  return !hasSucceeded || ephemeral?.signalReachesTasks === true
 }
 
 export function drainingReason(draining: NonNullable<WorkerState['draining']>): Reason {
