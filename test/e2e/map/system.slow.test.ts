@@ -59,7 +59,8 @@ describe.runIf(process.getuid?.() === 0)('map', () => {
     const line = "'[ -e ~/booted ] || { echo waits; exec sleep 600; }; echo {}'"
     const id = (await machines.output(`nightshift map --detach --retries 1 ${line} ::: a`, { cwd: 'shutdown' })).trim()
     await until(async () => /waits$/m.test(await machines.output(`nightshift job logs ${id}`)))
-    for (const pid of (await machines.pids('worker')).flatMap(processTree).reverse()) spawnSync('kill', [String(pid)])
+    // all at once, as init does: the worker waits only a moment for its own signal
+    spawnSync('kill', (await machines.pids('worker')).flatMap(processTree).reverse().map(String))
     await until(async () => (await machines.pids('worker')).length === 0)
     expect(await machines.output(`touch booted; nightshift up >&2; nightshift job attach ${id}`)).toBe('a\n')
   })
