@@ -43,7 +43,7 @@ describe.runIf(hasNetworks && process.arch === 'x64')(
     })
 
     it(
-      'stalls the app if it demands equal bytes, with a command that gets it through',
+      'stalls the app if it demands equal bytes, with commands that get it through',
       { timeout: 900_000 },
       async () => {
         const { id } = JSON.parse(
@@ -53,9 +53,19 @@ describe.runIf(hasNetworks && process.arch === 'x64')(
         NIGHTSHIFT_TRUSTED_FOLDERS=$PWD/ensemble nightshift job run --detach --app ./ensemble ${SEEDS} --output json`)
         ) as JobView
         const view = async () => await pool.json<JobView>(`job describe ${id}`)
-        const advice = async () => /nightshift job update .*/.exec((await view()).warnings.join('\n'))?.[0]
-        await until(async () => (await advice()) !== undefined, 600_000)
-        await machines.output(`${await advice()}; nightshift job wait ${id} --timeout 600`)
+        const adviceIn = ({ warnings }: JobView) => /nightshift job update .*/.exec(warnings.join('\n'))?.[0]
+        await until(async () => adviceIn(await view()) !== undefined, 600_000)
+        const first = adviceIn(await view()) ?? ''
+        await machines.output(first)
+        // If machines of one kind were compared first, the job has seen only the timestamps differ.
+        if (first.endsWith(' --tolerance 0')) {
+          const needsMore = (now: JobView) => now.state !== 'COMPLETED' && adviceIn(now)?.includes('rounding') === true
+          await until(async () => await view().then(now => now.state === 'COMPLETED' || needsMore(now)), 600_000)
+          const now = await view()
+          // Such machines can still complete the job by themselves, and the update is then refused.
+          if (needsMore(now)) await machines.run(adviceIn(now) ?? '')
+        }
+        await machines.output(`nightshift job wait ${id} --timeout 600`)
         expect(await view()).toMatchObject({ state: 'COMPLETED', strikes: 0 })
       }
     )
