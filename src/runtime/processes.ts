@@ -26,6 +26,26 @@ export function isAlive(mark: string): boolean {
   return seen?.mark === mark && seen.state !== 'Z'
 }
 
+/** The kernel's fixed inode number for its first PID namespace. */
+const INITIAL_PID_NAMESPACE = 0xef_ff_ff_fc
+
+/** Empty in the initial namespace, where nodes of all releases clean up after each other. */
+function namespaceSuffix(): string {
+  const inode = orUndefined(() => statSync('/proc/self/ns/pid').ino) ?? INITIAL_PID_NAMESPACE
+  return inode === INITIAL_PID_NAMESPACE ? '' : `n${inode}`
+}
+
+/** Names the owner of a cgroup or mount point, which nodes in other PID namespaces also see. */
+export function ownerMark(pid: number = process.pid): string {
+  return (processMark(pid) ?? `${pid}-0`) + namespaceSuffix()
+}
+
+/** Whether the process with this `ownerMark` is known to have exited. That is unknown in another PID namespace. */
+export function isOwnerGone(owner: string): boolean {
+  const [mark = ''] = owner.split('n')
+  return owner === mark + namespaceSuffix() && !isAlive(mark)
+}
+
 /**
  * Mark for a process that an app may control, such as a container's PID 1. Stalling an `execve` there blocks reads of
  * the start time for minutes, so this uses NSpid, which only another container's PID 1 could share.

@@ -7,7 +7,7 @@ import type { ImageRules, OwnerRules } from '../../model/owner-rules.ts'
 import type { ContainerTask, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
 import { cancelledFailure, entrypointMissing, withoutRun } from '../failures.ts'
 import { LogCapture } from '../log-capture.ts'
-import { isAlive, processMark } from '../processes.ts'
+import { isOwnerGone, ownerMark } from '../processes.ts'
 import { ControlGroups } from '../programs/control-groups.ts'
 import { programOutcome } from '../programs/program-outcome.ts'
 import { missingProgram, runProgram } from '../programs/program-run.ts'
@@ -242,8 +242,8 @@ async function openSharedDir(scratchDir: string): Promise<SharedDir> {
   await chown(SHARED_PATHS, 0, OWNER.gid)
   await chmod(SHARED_PATHS, 0o710)
   for (const name of await readdir(SHARED_PATHS))
-    if (!isAlive(name.split('.')[0] ?? '')) await unmount(join(SHARED_PATHS, name))
-  const path = join(SHARED_PATHS, `${processMark() ?? `${process.pid}-0`}.${++opened}`)
+    if (isOwnerGone(name.split('.')[0] ?? '')) await unmount(join(SHARED_PATHS, name))
+  const path = join(SHARED_PATHS, `${ownerMark()}.${++opened}`)
   await mkdir(path, { mode: 0o711 })
   try {
     await runFile('mount', ['--bind', scratchDir, path], { timeout: COMMAND_TIMEOUT_MS })

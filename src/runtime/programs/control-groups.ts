@@ -2,7 +2,7 @@ import { chmod, mkdir, readdir, readFile, rmdir, writeFile } from 'node:fs/promi
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { type CgroupDirectory, ownCgroups } from '../hardware/cgroup-limits.ts'
-import { isAlive, processMark, cpuWeight, signalProcess } from '../processes.ts'
+import { cpuWeight, isOwnerGone, ownerMark, signalProcess } from '../processes.ts'
 
 export interface GroupLimits {
   readonly memoryBytes: number
@@ -36,8 +36,8 @@ export interface ControlGroup {
 }
 
 const PREFIX = 'nightshift-'
-/** Our cgroup names: the node's process mark and a counter. */
-const GROUP_NAME = new RegExp(`^${PREFIX}(\\d+-\\d+)-\\d+$`)
+/** Our cgroup names: the node's `ownerMark` and a counter. */
+const GROUP_NAME = new RegExp(`^${PREFIX}(\\d+-\\d+(?:n\\d+)?)-\\d+$`)
 let nextGroupId = 0
 
 /** Creates task cgroups under cgroup v1 or v2. */
@@ -54,7 +54,7 @@ export class ControlGroups {
    * Undefined without permission to create cgroups, as for most users. Removes those left by crashed nodes.
    * @param mark this process's mark, used in cgroup names
    */
-  static async open(mark = processMark() ?? `${process.pid}-0`): Promise<ControlGroups | undefined> {
+  static async open(mark = ownerMark()): Promise<ControlGroups | undefined> {
     if (process.platform !== 'linux') return undefined
     for (const groups of ControlGroups.candidates(await ownCgroups(), mark)) {
       for (const base of groups.#bases) await removeStaleGroups(base.dir)
@@ -132,7 +132,7 @@ async function removeStaleGroups(dir: string): Promise<void> {
   await Promise.all(
     names.map(async name => {
       const [, mark] = GROUP_NAME.exec(name) ?? []
-      if (mark === undefined || isAlive(mark)) return
+      if (mark === undefined || !isOwnerGone(mark)) return
       const path = join(dir, name)
       // a frozen process cannot exit
       await writeFile(join(path, 'freezer.state'), 'THAWED', { flag: 'r+' }).catch(() => undefined)

@@ -5,8 +5,9 @@ import { mkdir, readdir, readFile, rmdir, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { processMark } from '../../../src/runtime/processes.ts'
+import { ownerMark } from '../../../src/runtime/processes.ts'
 import { ControlGroups } from '../../../src/runtime/programs/control-groups.ts'
+import { mayMount } from '../../../src/runtime/sandbox/bubblewrap.ts'
 import { folder } from '../../support/folder.ts'
 
 const LIMITS = { memoryBytes: 64 * 1024 ** 2, cores: 1, processes: 16, niceness: 0 }
@@ -18,7 +19,7 @@ async function orphan(): Promise<{ readonly left: ChildProcess; readonly ended: 
   const [node, left] = [spawn('sleep', ['600']), spawn('sleep', ['600'])]
   onTestFinished(() => [node, left].forEach(child => child.kill()))
   const ended = once(left, 'exit')
-  const group = await (await ControlGroups.open(processMark(node.pid)))?.make(LIMITS)
+  const group = await (await ControlGroups.open(ownerMark(node.pid)))?.make(LIMITS)
   for (const file of group?.joins ?? []) await writeFile(file, String(left.pid))
   node.kill()
   await once(node, 'exit')
@@ -62,6 +63,27 @@ it.skipIf(groups === undefined)('keeps an unrelated cgroup with the same name pr
   expect(existsSync(other)).toBe(true)
   await rmdir(other)
   await group?.remove()
+})
+
+const OTHER_NODE = `
+import { ControlGroups } from '${new URL('../../../src/runtime/programs/control-groups.ts', import.meta.url).href}'
+const group = await (await ControlGroups.open()).make(${JSON.stringify(LIMITS)})
+process.stdout.write(group.joins[0])
+process.stdin.resume().on('end', () => group.remove())`
+
+it.runIf(groups !== undefined && mayMount())('keeps the cgroups of a node in another PID namespace', async () => {
+  const ours = await groups?.make(LIMITS)
+  onTestFinished(async () => await ours?.remove())
+  const program = [process.execPath, '--import', 'tsx', '--input-type=module', '--eval', OTHER_NODE]
+  const other = spawn('unshare', ['--pid', '--mount-proc', '--kill-child', ...program])
+  const closed = once(other, 'close')
+  onTestFinished(async () => {
+    other.stdin.end()
+    await closed
+  })
+  const [theirs] = await once(other.stdout, 'data')
+  await ControlGroups.open()
+  expect([ours?.joins[0] ?? '', String(theirs)].map(existsSync)).toEqual([true, true])
 })
 
 /** On request, fills unread sockets and prints the buffered MiB. */
