@@ -13,6 +13,7 @@ import { deposit, recordRedemption, redeem } from '../../src/compat/bank/redempt
 import { checkBalances } from '../../src/ledger/accounts.ts'
 import { signReceipt } from '../../src/ledger/payment-receipt.ts'
 import { formatByc } from '../../src/model/bytechip.ts'
+import { assertCovered } from '../support/properties.ts'
 import { namedSigner } from '../support/signer.ts'
 import { type Coordinator, Operators } from './operators.ts'
 
@@ -184,7 +185,6 @@ describe('netting', () => {
       expect(A.balance('user:local')).toBe(B.balance('user:local'))
       netted += A.balance('user:local')
     })
-    await fc.assert(property, { numRuns: 12, endOnFailure: true })
-    expect(netted).toBeGreaterThan(200n)
+    await assertCovered(property, { numRuns: 12, endOnFailure: true }, () => netted > 200n)
   })
 })

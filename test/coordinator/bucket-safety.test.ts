@@ -17,6 +17,7 @@ import { locationOf } from '../../src/model/address.ts'
 import type { JobSpec } from '../../src/model/job.ts'
 import { MIB } from '../../src/model/units.ts'
 import { streamOf } from '../support/bytes.ts'
+import { assertCovered } from '../support/properties.ts'
 import { MemoryBucket } from './memory-bucket.ts'
 import { Bench } from './support.ts'
 
@@ -161,8 +162,7 @@ describe('the window of a direct job', () => {
       value: i === 1 ? 2 : 1,
       flag: true
     }))
-    await fc.assert(property, { numRuns: 20, examples: [[race]] })
-    expect(checked).toBeGreaterThan(20)
+    await assertCovered(property, { numRuns: 20, examples: [[race]] }, () => checked > 20)
   })
 })
 
@@ -211,8 +211,7 @@ describe('a destination', () => {
       expect(deleted.filter(({ content }) => !content.toString().startsWith('job '))).toEqual([])
       removed += deleted.length
     })
-    await fc.assert(property, { numRuns: 100 })
-    expect(removed).toBeGreaterThan(3)
+    await assertCovered(property, { numRuns: 100 }, () => removed > 3)
   })
 
   async function onSmallDisk(): Promise<{ bench: Bench; bucket: MemoryBucket; fetch: (job: Job) => Promise<unknown> }> {

@@ -311,7 +311,9 @@ describe('a store with a mirror', () => {
     const good = join(dir, 'good')
     const expected = await fill(400, 30_000, good)
     const tally = { harmless: 0, healed: 0, repaired: 0 }
-    for (let i = 0; i < MUTATIONS; i++) {
+    // a few corruptions can all be harmless
+    const isCovered = () => tally.repaired + tally.healed > 0
+    for (let i = 0; i < MUTATIONS || (!isCovered() && i < 10 * MUTATIONS); i++) {
       const work = join(dir, 'work')
       await rm(work, { recursive: true, force: true })
       await cp(good, work, { recursive: true })
@@ -338,6 +340,6 @@ describe('a store with a mirror', () => {
       }
     }
     if (SOAK) console.log(JSON.stringify(tally))
-    expect(tally.repaired + tally.healed).toBeGreaterThan(0)
+    expect(isCovered()).toBe(true)
   }, 600_000)
 })

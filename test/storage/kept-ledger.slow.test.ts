@@ -160,7 +160,9 @@ describe("a coordinator's persisted ledger", () => {
     if (SOAK) console.log(`seed ${seed} (NIGHTSHIFT_SEED replays it)`)
     const random = new SeededRandom(seed)
     const tally = { harmless: 0, healed: 0, repaired: 0, archive: 0 }
-    for (let i = 0; i < MUTATIONS; i++) {
+    // a few corruptions can all be harmless
+    const isCovered = () => tally.repaired + tally.archive > 0
+    for (let i = 0; i < MUTATIONS || (!isCovered() && i < 10 * MUTATIONS); i++) {
       const work = await copied()
       const what = await damage(work, ['state', 'mirror', 'archive', 'mirror/archive'], () => random.fraction())
       const notes: string[] = []
@@ -191,7 +193,7 @@ describe("a coordinator's persisted ledger", () => {
       await ledger.close()
     }
     if (SOAK) console.log(JSON.stringify(tally))
-    expect(tally.repaired + tally.archive).toBeGreaterThan(0)
+    expect(isCovered()).toBe(true)
   }, 900_000)
 
   it('detects missing, changed or swapped records that have valid checksums', async () => {
