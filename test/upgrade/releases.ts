@@ -43,24 +43,36 @@ export async function builtRelease(commit: string): Promise<string> {
   }
 }
 
-/** The release gets hard links to our packages if its direct dependencies are among them. */
 async function buildRelease(commit: string, dir: string): Promise<void> {
   await mkdir(dir)
   await exec('sh', ['-c', 'git archive "$0" | tar -x --no-same-permissions -C "$1"', commit, dir], { cwd: ROOT })
-  const installed = new Set(await directDependencies(ROOT))
-  if ((await directDependencies(dir)).every(name => installed.has(name))) {
+  const cwd = await installationWithPackagesOf(commit)
+  if (cwd !== undefined) {
     await mkdir(join(dir, 'node_modules'))
-    await exec('sh', ['-c', 'cp -al node_modules/* node_modules/.bin "$0"', join(dir, 'node_modules')], { cwd: ROOT })
+    await exec('sh', ['-c', 'cp -al node_modules/* node_modules/.bin "$0"', join(dir, 'node_modules')], { cwd })
   } else await exec('npm', ['ci', '--ignore-scripts', '--include=dev', '--prefer-offline', '--no-audit'], { cwd: dir })
   await exec('npm', ['run', 'build'], { cwd: dir })
 }
 
-async function directDependencies(dir: string): Promise<string[]> {
-  const { packages } = JSON.parse(await readFile(join(dir, 'package-lock.json'), 'utf8'))
+/** The checkout, or else a later release, that has all direct dependencies of this release. */
+async function installationWithPackagesOf(commit: string): Promise<string | undefined> {
+  const lockfileOf = async (at: string): Promise<string> =>
+    (await exec('git', ['show', `${at}:package-lock.json`], { cwd: ROOT, maxBuffer: 2 ** 26 })).stdout
+  const needed = directDependencies(await lockfileOf(commit))
+  const suffices = (lockfile: string): boolean => needed.isSubsetOf(directDependencies(lockfile))
+  if (suffices(await readFile(join(ROOT, 'package-lock.json'), 'utf8'))) return ROOT
+  for (const later of RELEASES.toReversed()) {
+    if (later.commit === commit) break
+    if (suffices(await lockfileOf(later.commit))) return await builtRelease(later.commit)
+  }
+  return undefined
+}
+
+function directDependencies(lockfile: string): Set<string> {
+  const { packages } = JSON.parse(lockfile)
   const ranges: object = { ...packages[''].dependencies, ...packages[''].devDependencies }
-  return Object.keys(ranges)
-    .filter(name => !UNUSED_PACKAGES.includes(name))
-    .map(name => `${name}@${packages[`node_modules/${name}`].version}`)
+  const names = Object.keys(ranges).filter(name => !UNUSED_PACKAGES.includes(name))
+  return new Set(names.map(name => `${name}@${packages[`node_modules/${name}`].version}`))
 }
 
 /** Keeps a command away from the directories of the user who runs the tests. */
