@@ -214,7 +214,7 @@ async function soapCall(
 function bounded(signal: AbortSignal): RequestInit {
   // A 500 response carries the SOAP fault.
   const isRead = (status: number): boolean => status === 200 || status === 500
-  const dispatcher = boundedDispatcher({ pipelining: 0, connect: buildConnector({}), isRead })
+  const dispatcher = boundedDispatcher({ pipelining: 0, connect: buildConnector({ allowH2: false }), isRead })
   // With "error", `fetch` loses its abort signal at the next garbage collection.
   const redirect = 'manual'
   // The DOM types have no `dispatcher`.

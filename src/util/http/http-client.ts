@@ -16,7 +16,7 @@ interface ClientOptions extends Omit<Agent.Options, 'connect'> {
  * A `fetch` dispatcher for untrusted servers. A response's memory, time and connections are bounded by its content.
  */
 export function boundedDispatcher({ connect, isRead = hasContent, ...options }: ClientOptions): Dispatcher {
-  return new Agent({ ...options, connect: limitPadding(connect) }).compose(
+  return new Agent({ ...options, allowH2: false, connect: limitPadding(connect) }).compose(
     singleGzipOnly,
     discardUnreadBodies(isRead),
     inflateGzip

@@ -27,8 +27,10 @@ export function throttledConnector(
   { tunnel, ...options }: ConnectorOptions,
   signal?: AbortSignal
 ): buildConnector.connector {
+  // The limits of `boundedDispatcher` cover only HTTP/1.1.
+  const connector = buildConnector({ ...options, allowH2: false })
   // The types omit that it returns the socket and accepts any stream.
-  const dial = buildConnector(options) as (target: object, done: buildConnector.Callback) => TLSSocket
+  const dial = connector as (target: object, done: buildConnector.Callback) => TLSSocket
   const connect = (target: buildConnector.Options, done: buildConnector.Callback, proxied?: Socket): void => {
     if (proxied !== undefined && target.protocol !== 'https:') return done(null, proxied)
     // Not the socket's `signal` option: Node would retain every socket for the signal's lifetime.

@@ -216,6 +216,8 @@ async function dispatcher(): Promise<Dispatcher> {
   const ca = await certificates()
   return new RetryAgent(
     new EnvHttpProxyAgent({
+      // the error codes below are those of HTTP/1.1
+      allowH2: false,
       ...{ headersTimeout: idleTimeoutMs, bodyTimeout: idleTimeoutMs },
       ...{ connect: { ca }, requestTls: { ca }, proxyTls: { ca } }
     }),
