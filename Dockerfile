@@ -1,6 +1,6 @@
 # One image for the coordinator and its workers; see docs/kubernetes.md.
 # The base needs Node.js, npm and apt.
-ARG BASE_IMAGE=docker.io/library/node:24-bookworm-slim
+ARG BASE_IMAGE=docker.io/library/node:26-bookworm-slim
 
 FROM ${BASE_IMAGE} AS build
 WORKDIR /src

@@ -26,7 +26,7 @@ const UNIT = [
   ...['coordinator', 'dashboard', 'runtime/hardware', 'kernel', 'ledger', 'market', 'model', 'service', 'simulation'],
   ...['storage', 'util', 'verification', 'worker']
 ]
-const SETUP = ['src/network/libp2p/polyfill.ts', 'test/support/setup.ts']
+const SETUP = ['test/support/setup.ts']
 /** Timeouts report hangs. They are far above what a busy machine needs. */
 const TIMEOUT_MS = FULL ? 900_000 : 300_000
 

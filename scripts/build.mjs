@@ -22,7 +22,7 @@ const outside = [...Object.keys(dependencies), ...OPTIONAL]
 /** Packages for unused features: Docker over SSH, BuildKit, legacy encodings, temperature sensors. */
 const UNUSED = [
   ...['ssh2', '@grpc/grpc-js', '@grpc/proto-loader', 'protobufjs'],
-  ...['encoding', 'osx-temperature-sensor', 'macos-temperature-sensor']
+  ...['encoding', 'osx-temperature-sensor', 'macos-smc']
 ]
 
 const PROGRAM = { 'cli/main': 'src/cli/main.ts', 'cli/code-cache': 'src/cli/code-cache.ts', index: 'src/index.ts' }

@@ -3,8 +3,8 @@ import { execFileSync } from 'node:child_process'
 import { rm } from 'node:fs/promises'
 import { isBuiltin } from 'node:module'
 import { resolve } from 'node:path'
-import { rollup } from 'rollup'
-import { dts } from 'rollup-plugin-dts'
+import { rolldown } from 'rolldown'
+import { dts } from 'rolldown-plugin-dts'
 
 const PARTS = 'node_modules/.cache/nightshift/types'
 const COMPILE = ['node_modules/typescript-native/bin/tsc', '-p', 'config/tsconfig.build.json', '--outDir', PARTS]
@@ -26,13 +26,13 @@ const twins = {
 
 try {
   execFileSync(process.execPath, COMPILE, { stdio: 'inherit' })
-  const bundle = await rollup({
-    input: `${PARTS}/index.d.ts`,
+  const bundle = await rolldown({
+    input: { index: resolve(PARTS, 'index.d.ts') },
     external: id => !/^(\.|\/|#|node_modules)/.test(id) && !INLINED.test(id),
     treeshake: { moduleSideEffects: false },
-    plugins: [twins, cidVersions, dts({ respectExternal: true })]
+    plugins: [twins, cidVersions, dts({ dtsOnly: true, tsconfig: false })]
   })
-  const { output } = await bundle.write({ file: 'dist/index.d.ts' })
+  const { output } = await bundle.write({ dir: 'dist' })
   const missing = output[0].imports.filter(id => !isBuiltin(id))
   if (missing.length > 0) throw new Error(`index.d.ts imports ${missing.join(', ')}, which a release does not include`)
 } finally {

@@ -1,5 +1,5 @@
-// Compiling the bundle is about half of a start, and Node 20 cannot cache compiled modules. So the command is built as
-// CommonJS, and the build stores V8's code cache of each part. Nothing is written at run time.
+// Compiling the bundle is about half of a start, and Node's own cache is written at run time. So the command is built
+// as CommonJS, and the build stores V8's code cache of each part.
 import { existsSync, mkdirSync, readFileSync, renameSync, statSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { basename, dirname, join, resolve } from 'node:path'

@@ -3,9 +3,15 @@ import { closeSync, fstatSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { userInfo } from 'node:os'
 import { isatty } from 'node:tty'
-import '../network/libp2p/polyfill.ts'
+import { nodeVersionError } from '../util/node-version.ts'
 import { builtProgram } from '../util/program-files.ts'
 import { CachedLoader } from './code-cache.ts'
+
+const tooOld = nodeVersionError()
+if (tooOld !== undefined) {
+  console.error(`error ${tooOld.code}: ${tooOld.message}\n  what to do: ${tooOld.remedy}`)
+  process.exit(1)
+}
 
 // the reader may close the pipe early, as in "nightshift job list | head"
 process.stdout.on('error', (error: NodeJS.ErrnoException) => {

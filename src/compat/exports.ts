@@ -2,6 +2,7 @@
 import type { JobRequest } from '../sdk/client/jobs-api.ts'
 import type { NightshiftError } from '../model/errors.ts'
 import type { FileRef } from '../model/files.ts'
+import { nodeVersionError } from '../util/node-version.ts'
 import type { ServedOptions, EmbeddedCoordinator, EmbeddedWorkerOptions, EmbeddedWorker } from './node-types.ts'
 
 export type AnyJobRequest = JobRequest & {
@@ -30,6 +31,7 @@ export async function startEmbeddedWorker(options: EmbeddedWorkerOptions): Promi
 }
 
 async function loadNodes() {
-  await import('../network/libp2p/polyfill.ts')
+  const tooOld = nodeVersionError()
+  if (tooOld !== undefined) throw tooOld
   return await import('./nodes.ts')
 }

@@ -89,7 +89,7 @@ async function removeByDescriptor(path: string): Promise<void> {
   )
   const options = { cwd: '/', timeout: REMOVE_TIMEOUT_MS, env: {} }
   await runFile(process.execPath, ['-e', REMOVE_SCRIPT, name], options).catch((error: ExecFileException) => {
-    throw new NightshiftError('NS_E_DISK', `${path} stays: ${error.stderr || (error.signal ?? error.code)}`)
+    throw new NightshiftError('NS_E_DISK', `${path} stays: ${error.stderr?.toString() || (error.signal ?? error.code)}`)
   })
 }
 

@@ -8,7 +8,6 @@ import type { Hello } from '../protocol/control.ts'
 import { nodeSigner } from '../protocol/signing.ts'
 import type { Transport, TransportEvents } from '../protocol/transport.ts'
 import type { Logger } from '../util/logger.ts'
-import { HASH_FLOODING, isVulnerableToHashFlooding } from '../util/hash-flooding.ts'
 import { AddressAnnouncer, followAddresses, readLearnedAddresses } from './address-updates.ts'
 import { parseAddresses, peerOf, publicNetwork, relayOf, sharedAddress } from './addresses.ts'
 import { uniqueAddresses, withRelays } from './addresses.ts'
@@ -112,18 +111,13 @@ export interface TransportOptions extends ReachOptions {
 
 /**
  * Joins the network. Events start on the event loop turn after this resolves, and stop when `close` is called.
- * @throws NS_E_DATA_CORRUPT for a damaged identity; NS_E_CONFIG for an invalid or busy address, or a Node version that
- * is unsafe on a public network
+ * @throws NS_E_DATA_CORRUPT for a damaged identity; NS_E_CONFIG for an invalid or busy address
  */
 export async function openTransport(options: TransportOptions): Promise<Transport> {
   const { log, role, events, isKnown = () => false, isAllowlisted = () => false } = options
   const clock = options.clock ?? { now: () => Date.now() }
   const random = { fraction: Math.random }
   const local = options.profile === 'local'
-  if (!local && options.networkKey === undefined && isVulnerableToHashFlooding())
-    throw new NightshiftError('NS_E_CONFIG', HASH_FLOODING.hole, {
-      remedy: `${HASH_FLOODING.remedy}; a private network may do without, with --network-key`
-    })
   const peers = parseAddresses(options.peers)
   const relays = parseAddresses(options.relays ?? [])
   const learned = await readLearnedAddresses(options.dataDir, peers)

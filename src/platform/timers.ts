@@ -38,8 +38,7 @@ export async function yieldToIo(): Promise<void> {
 }
 
 /**
- * Disables the listener leak warning: a node's shutdown signal has one listener per deadline or transfer. Uses
- * Infinity because `fetch` on Node 20 rejects a signal whose limit is 0.
+ * Disables the listener leak warning: a node's shutdown signal has one listener per deadline or transfer.
  */
 export function expectManyListeners(...signals: readonly AbortSignal[]): void {
   setMaxListeners(Infinity, ...signals)

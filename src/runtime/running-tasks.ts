@@ -3,7 +3,7 @@ import type { TaskIo, TaskOutcome } from '../model/task.ts'
 /** Tracks an executor's tasks and aborts them when it closes. */
 export class RunningTasks {
   readonly #closing = new AbortController()
-  /** one controller per task, because on Node 20 `AbortSignal.any` leaks through a long-lived signal */
+  /** one controller per task, because `AbortSignal.any` leaks through a long-lived signal */
   readonly #running = new Map<Promise<TaskOutcome>, AbortController>()
 
   /** Aborts when the executor closes. */

@@ -41,7 +41,7 @@ export function taskLayout(task: Task, imageEnv?: Variables): TaskLayout {
   const outputDir = SANDBOX_DIRS[task.output]
   const extraDirs = extraDirsOf(task)
   const threads = task.container === undefined ? ONE_THREAD : threadCounts(task.container.cores)
-  // on Node 20, each property added after a leading spread creates a hidden class that is never reused
+  // each property added after a leading spread can create a hidden class that is never reused
   const env: Record<string, string> = { HOME: '/tmp', ...REPRODUCIBLE_ENV, ...threads }
   if (imageEnv !== undefined && !hasEarlierRules(task))
     for (const name of Object.keys(env)) if (isSetBy(imageEnv, name)) delete env[name]

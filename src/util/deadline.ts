@@ -4,8 +4,8 @@ import { expectManyListeners, type IdleTimer, idleTimer } from '#timers'
 const MAX_TIMER_MS = 2 ** 31 - 1
 
 /**
- * A signal that aborts with a `TimeoutError` after `ms`, or when a parent does. Avoids `AbortSignal.any` with
- * `AbortSignal.timeout`, which Node 20 may garbage-collect before it fires.
+ * A signal that aborts with a `TimeoutError` after `ms`, or when a parent does. Avoids `AbortSignal.any`, which
+ * leaks through a long-lived parent.
  */
 export function deadline(ms: number, ...parents: readonly AbortSignal[]): AbortSignal {
   return new Watchdog(ms, timeoutError, ...parents).signal

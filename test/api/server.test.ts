@@ -81,8 +81,8 @@ it('rejects a request that hides its Content-Length behind too many headers', as
     return String(await once(client, 'data'))
   }
   expect(await answerBehind(200)).toContain('200 OK')
-  // Node 26 refuses so many headers itself
-  const refusal = Number.parseInt(process.versions.node) >= 26 ? /NS_E_TOO_LARGE|^HTTP\/1\.1 431 / : /NS_E_TOO_LARGE/
+  // Node may refuse so many headers itself
+  const refusal = /NS_E_TOO_LARGE|^HTTP\/1\.1 431 /
   for (const headers of [998, 2100]) expect(await answerBehind(headers)).toMatch(refusal)
 })
 

@@ -1,4 +1,3 @@
-import '../../src/network/libp2p/polyfill.ts'
 import { type Measurement, printMeasurements } from './measurement.ts'
 
 const BENCHES: Readonly<Record<string, () => Promise<readonly Measurement[]>>> = {

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   behavioursOf,
@@ -38,10 +38,10 @@ describe('a fault plan', () => {
     ).toEqual(new Set(['forth,back', 'forth', 'back']))
   })
 
-  it('schedules early, repeated, bounded faults for the selected workers only', () => {
+  it('schedules early, repeated, bounded faults for the selected workers only', async () => {
     expect(first(1, plannedFaults(1, 'worker-1', 'liar'))).toEqual([])
     expect(first(10, coordinatorFaultsOf(1, 3))).toHaveLength(3)
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.nat(),
         fc.constantFrom('partitioned' as const, 'killed' as const, 'frozen' as const),

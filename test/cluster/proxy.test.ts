@@ -1,7 +1,7 @@
 import { createHash, randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { Prng } from '../../src/cluster/chaos/prng.ts'
 import { ChaosProxy, PIPE_BYTES, NO_IMPAIRMENT } from '../../src/cluster/chaos/proxy.ts'
@@ -67,7 +67,7 @@ describe('fault-injecting proxy', () => {
 
   it('preserves byte order and half-close in both directions', async () => {
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         fc.record({ latencyMs: fc.nat(20), jitterMs: fc.nat(20), bandwidth: fc.constantFrom(0, 4 * MIB, 64 * MIB) }),
         fc.array(fc.integer({ min: 1, max: 200_000 }), { maxLength: 8 }),
         fc.array(fc.integer({ min: 1, max: 200_000 }), { maxLength: 8 }),

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { planWorkerPools } from '../../src/cluster/cluster.ts'
 
@@ -11,8 +11,8 @@ describe('worker pools', () => {
     ])
   })
 
-  it('partition a large cluster into a few processes, grouped by behaviour', () => {
-    fc.assert(
+  it('partition a large cluster into a few processes, grouped by behaviour', async () => {
+    await fc.assert(
       fc.property(fc.integer({ min: 17, max: 100 }), fc.nat(8), fc.nat(8), (workers, liars, slow) => {
         const pools = planWorkerPools({ workers, liars, slow })
         expect(

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { MAX_AWAY_MS } from '../../src/commands/scheduler/absence.ts'
 import { SECOND, simulateCommandJob } from '../simulation/commands/command-job.ts'
@@ -8,7 +8,7 @@ const durations = fc.array(fc.integer({ min: 1, max: 9 }), { maxLength: 30, size
 const faults = (...kinds: string[]) =>
   fc.array(fc.tuple(fc.constantFrom(...kinds), fc.nat(1)), { maxLength: 40, size: 'max' })
 
-it('commits each command once through disconnections, kills and restarts, and leaves nothing on workers', () => {
+it('commits each command once through disconnections, kills and restarts, and leaves nothing on workers', async () => {
   const events = faults('cut', 'connect', 'kill', 'restart', 'step', 'minute', 'hour')
   const property = fc.property(specs, durations, events, (spec, seconds, events) => {
     const run = simulateCommandJob(spec, seconds)
@@ -27,10 +27,10 @@ it('commits each command once through disconnections, kills and restarts, and le
     if (spec.inPlace === true) expect(new Set(run.starts).size).toBe(run.starts.length)
     else expect([...run.committed.values()].filter(({ exitCode }) => exitCode !== 0)).toEqual([])
   })
-  fc.assert(property, { numRuns: 200 })
+  await fc.assert(property, { numRuns: 200 })
 })
 
-it('repeats nothing after outages and restarts that are shorter than the commands', () => {
+it('repeats nothing after outages and restarts that are shorter than the commands', async () => {
   const long = fc.array(fc.integer({ min: 100, max: 140 }), { minLength: 1, maxLength: 12 })
   const property = fc.property(specs, long, faults('cut', 'restart'), (spec, seconds, events) => {
     const run = simulateCommandJob(spec, seconds)
@@ -46,7 +46,7 @@ it('repeats nothing after outages and restarts that are shorter than the command
     expect(run.starts.toSorted((a, b) => a - b)).toEqual([...seconds.keys()])
     expect(run.losses()).toBeUndefined()
   })
-  fc.assert(property, { numRuns: 30 })
+  await fc.assert(property, { numRuns: 30 })
 })
 
 it('starts a copy on an idle machine once the absence has lasted as long as a command, and counts the loss', () => {

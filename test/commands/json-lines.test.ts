@@ -1,11 +1,11 @@
 import { PassThrough, Readable } from 'node:stream'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { readJsonLines } from '../../src/api/json-lines.ts'
 
 it('reads the same values however the body is split', async () => {
   const texts = fc.array(fc.string({ unit: 'grapheme' }))
-  const property = fc.asyncProperty(texts, fc.integer({ min: 1, max: 30 }), async (sent, step) => {
+  const property = fc.property(texts, fc.integer({ min: 1, max: 30 }), async (sent, step) => {
     const bytes = Buffer.from(sent.map(text => JSON.stringify(text)).join('\n'))
     const pieces = []
     for (let at = 0; at < bytes.length; at += step) pieces.push(bytes.subarray(at, at + step))

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it, onTestFinished } from 'vitest'
 import { resultOfFailure, needsCallerFailure } from '../../src/commands/scheduler/results.ts'
 import { CommandScheduler } from '../../src/commands/scheduler/scheduler.ts'
@@ -26,7 +26,7 @@ const SPEC = { name: 'test', cwd: '/', env: { PATH: '/usr/bin:/bin' }, persisten
 const OFFER = { name: 'desktop', slots: 1, memoryMiB: 512, isSuspended: false }
 const { signal } = new AbortController()
 
-it('remembers sequence numbers as a Set does', () => {
+it('remembers sequence numbers as a Set does', async () => {
   const property = fc.property(fc.array(fc.nat(8), { maxLength: 30, size: 'max' }), seqs => {
     const [set, oracle] = [new SeqSet(), new Set<number>()]
     for (const seq of seqs) {
@@ -35,10 +35,10 @@ it('remembers sequence numbers as a Set does', () => {
       expect(set.size).toBe(oracle.add(seq).size)
     }
   })
-  fc.assert(property)
+  await fc.assert(property)
 })
 
-it('keeps exactly the complete replies, however the stream is split or cut off', () => {
+it('keeps exactly the complete replies, however the stream is split or cut off', async () => {
   const property = fc.property(
     fc.array(fc.string()),
     fc.integer({ min: 1, max: 30 }),
@@ -56,7 +56,7 @@ it('keeps exactly the complete replies, however the stream is split or cut off',
       expect([replies.count, text(replies.complete())]).toEqual([whole.length, whole.join('')])
     }
   )
-  fc.assert(property)
+  await fc.assert(property)
 })
 
 it.each([true, false])("waits a while for a worker on the caller's machine (it comes: %s)", comes => {

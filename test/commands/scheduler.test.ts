@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it, vi } from 'vitest'
 import { JobMachine } from '../../src/commands/scheduler/task.ts'
 import { CommandScheduler } from '../../src/commands/scheduler/scheduler.ts'
@@ -81,7 +81,7 @@ function simulate(
   }
 }
 
-it('gives each command one result and each slot one command, whatever machines do', () => {
+it('gives each command one result and each slot one command, whatever machines do', async () => {
   const spec = fc.record({ parallel: fc.integer({ min: 1, max: 9 }), inPlace: fc.boolean() }, { requiredKeys: [] })
   const durations = fc.array(fc.integer({ min: 1, max: 9 }), { maxLength: 60, size: 'max' })
   const events = fc.array(fc.tuple(fc.constantFrom('restart', 'pause', 'resume', 'wait', 'step'), fc.nat(2)), {
@@ -107,7 +107,7 @@ it('gives each command one result and each slot one command, whatever machines d
     expect(run.results.map(({ seq }) => seq).sort((a, b) => a - b)).toEqual([...durations.keys()])
     if (spec.inPlace === true) expect(new Set(run.starts).size).toBe(run.starts.length)
   })
-  fc.assert(property, { numRuns: 300 })
+  await fc.assert(property, { numRuns: 300 })
 })
 
 it('spreads slow commands that were queued behind quick ones over all slots', () => {

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { offsetsOf } from '../../src/compat/bank/books.ts'
 import {
@@ -153,7 +153,7 @@ describe('netting', () => {
     const verb = fc.constantFrom('pay', 'propose', 'net', 'accept', 'decline', 'finish', 'restart')
     const steps = fc.array(fc.tuple(verb, fc.nat(3), fc.bigInt(1n, 60n)), { minLength: 25, maxLength: 40 })
     let netted = 0n
-    const property = fc.asyncProperty(steps, async script => {
+    const property = fc.property(steps, async script => {
       await open()
       const seen = [await A.propose(5n)]
       for (const [step, n, units] of script) {

@@ -2,7 +2,7 @@ import { hash } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { fateOf, type ResultFacts, type ResultFate } from '../../src/coordinator/io/buckets/result-fate.ts'
 import { Staging } from '../../src/coordinator/io/buckets/staging.ts'
@@ -74,7 +74,7 @@ describe('the window of a direct job', () => {
   it('loses no accepted result, whatever happens while it tidies', async () => {
     const bench = await openBench()
     let checked = 0
-    const property = fc.asyncProperty(fc.array(step, { minLength: 30, maxLength: 50 }), async steps => {
+    const property = fc.property(fc.array(step, { minLength: 30, maxLength: 50 }), async steps => {
       const bucket = new MemoryBucket()
       const io = bucket.attachTo(bench.io)
       const job = await bucketJob(bench, 'in/', 'out/')
@@ -175,7 +175,7 @@ describe('a destination', () => {
     const bench = await openBench()
     let removed = 0
     const deliveries = fc.array(delivery, { minLength: 2, maxLength: 5 })
-    const property = fc.asyncProperty(places, names, fc.boolean(), deliveries, async (place, own, direct, rounds) => {
+    const property = fc.property(places, names, fc.boolean(), deliveries, async (place, own, direct, rounds) => {
       const bucket = new MemoryBucket()
       const io = bucket.attachTo(bench.io)
       for (const name of ['a', 'd/e', ...own]) bucket.put(`x/${name}`, Buffer.from(`user ${name}`))

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { leaseCounts, machineActivity, recordLoad } from '../../src/coordinator/reports/machine-load.ts'
 import { JobProfile, type ProfiledRun } from '../../src/coordinator/reports/profile/job-profile.ts'
@@ -16,7 +16,7 @@ function profileOf(runs: readonly Partial<ProfiledRun>[]): JobProfile {
 }
 
 describe('task table', () => {
-  it('pages like a stable sort with missing values last', () => {
+  it('pages like a stable sort with missing values last', async () => {
     const values = fc.array(fc.option(fc.nat(4), { nil: undefined }), { maxLength: 40, size: 'max' })
     const property = fc.property(values, fc.boolean(), fc.nat(30), fc.nat(12), (all, descending, offset, limit) => {
       const key = (chunk: number): number => (all[chunk] === undefined ? 9 : all[chunk] * (descending ? -1 : 1))
@@ -25,7 +25,7 @@ describe('task table', () => {
       const { tasks } = taskTable(profile, { ...SLOWEST, descending, offset, limit }, String)
       expect(tasks.map(({ chunk }) => chunk)).toEqual(expected)
     })
-    fc.assert(property, { numRuns: 200 })
+    await fc.assert(property, { numRuns: 200 })
   })
 
   it('sorts and summarises the whole of a large job', () => {

@@ -233,7 +233,7 @@ export async function rawHttp(): Promise<Target> {
 async function sent(port: number, bytes: Uint8Array): Promise<string> {
   const socket = connect({ host: '127.0.0.1', port })
   const parts: Buffer[] = []
-  socket.on('data', part => {
+  socket.on('data', (part: Buffer) => {
     parts.push(part)
   })
   // The server may close mid-write.

@@ -1,4 +1,3 @@
-import '../../src/network/libp2p/polyfill.ts'
 import { parseArgs } from 'node:util'
 import { diceOf, fuzz } from './run.ts'
 import { targets } from './targets.ts'

@@ -1,6 +1,6 @@
 import { generateKeyPairFromSeed } from '@libp2p/crypto/keys'
 import { peerIdFromPrivateKey } from '@libp2p/peer-id'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   acknowledge,
@@ -98,8 +98,8 @@ const step = fc.oneof(
 )
 
 describe('a payment channel', () => {
-  it('converges despite lost, duplicated and delayed messages', () => {
-    fc.assert(
+  it('converges despite lost, duplicated and delayed messages', async () => {
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 80 }), steps => {
         const line = new ChannelPair()
         const sent: SignedReceipt[] = []
@@ -129,14 +129,14 @@ describe('a payment channel', () => {
     )
   })
 
-  it('encodes receipts canonically and detects tampering', () => {
+  it('encodes receipts canonically and detects tampering', async () => {
     const line = new ChannelPair()
     line.post(5n)
     line.issue()
     const [signed] = line.from.unacked
     if (signed === undefined) throw new Error('no receipt was issued')
     expect(signReceipt(signed.receipt, payer)).toEqual(signed)
-    fc.assert(
+    await fc.assert(
       fc.property(fc.nat(signed.body.length - 1), fc.integer({ min: 32, max: 126 }), (at, code) => {
         const changed = signed.body.slice(0, at) + String.fromCharCode(code) + signed.body.slice(at + 1)
         fc.pre(changed !== signed.body)

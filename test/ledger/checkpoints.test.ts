@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { LedgerKeeper } from '../../src/coordinator/io/ledger-keeper.ts'
 import { freshState } from '../../src/coordinator/restore.ts'
@@ -136,7 +136,7 @@ function plain(ledger: Ledger): unknown {
 describe('a ledger with checkpoints and an archive', () => {
   it('keeps its balances, holds and journal through checkpoints, pruning and restarts', async () => {
     await fc.assert(
-      fc.asyncProperty(fc.array(step, { maxLength: 100, size: 'max' }), async steps => {
+      fc.property(fc.array(step, { maxLength: 100, size: 'max' }), async steps => {
         const kept = new PersistedLedger()
         const model = new Ledger(EMPTY_LEDGER)
         for (const [i, wanted] of steps.entries()) {
@@ -190,7 +190,7 @@ describe('a ledger with checkpoints and an archive', () => {
     )
     let found = 0
     await fc.assert(
-      fc.asyncProperty(made, async ([steps, where, other, how]) => {
+      fc.property(made, async ([steps, where, other, how]) => {
         const kept = new PersistedLedger()
         let older = new Map<string, string>()
         for (const [i, wanted] of steps.entries()) {

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   asksToSettle,
@@ -35,8 +35,8 @@ describe('credit', () => {
     expect(mustDisconnect(9n * B, 1, B)).toBe(false)
   })
 
-  it('bounds the loss by the limit or one chunk', () => {
-    fc.assert(
+  it('bounds the loss by the limit or one chunk', async () => {
+    await fc.assert(
       fc.property(fc.array(fc.bigInt(1n, 2n * B), { maxLength: 50 }), prices => {
         let outstanding = 0n
         for (const price of prices) if (!exceedsCredit(outstanding, price, B)) outstanding += price

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { available, balance, checkBalances, MINT } from '../../src/ledger/accounts.ts'
 import { type Entry, entryIsIntact, type Transfer } from '../../src/ledger/journal-entry.ts'
@@ -81,7 +81,7 @@ function transferOf(wanted: Step, i: number): Transfer {
 describe('the ledger', () => {
   it('matches a reference model and balances after every command', async () => {
     await fc.assert(
-      fc.asyncProperty(fc.array(step, { maxLength: 100 }), async steps => {
+      fc.property(fc.array(step, { maxLength: 100 }), async steps => {
         const ledger = new Ledger(EMPTY_LEDGER)
         const model = new Model()
         const entries: Entry[] = []
@@ -134,7 +134,7 @@ describe('the ledger', () => {
       })
       .filter(entries => entries.length > 2)
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         made,
         fc.nat(),
         fc.constantFrom('drop', 'double', 'swap', 'amount', 'at', 'account'),
@@ -160,12 +160,12 @@ describe('the ledger', () => {
     )
   }, 600_000)
 
-  it('serializes entries exactly like JSON.stringify', () => {
+  it('serializes entries exactly like JSON.stringify', async () => {
     const text = fc.string({
       unit: fc.constantFrom('a', 'Z', ' ', '~', '"', '\\', '/', '\n', '\u007f', 'é', '\u2028', '\ud800', '😀')
     })
     const ref = fc.record({ job: text, chunk: fc.nat(), epoch: fc.nat(), note: text }, { requiredKeys: [] })
-    fc.assert(
+    await fc.assert(
       fc.property(text, text, ref, fc.bigInt(0n, 1n << 100n), (key, name, about, amount) => {
         const { entry, writes } = new Ledger(EMPTY_LEDGER).apply({
           key,

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { seededUniform } from '../../src/coordinator/restore.ts'
 import { bestOfThree } from '../../src/market/auction.ts'
@@ -32,9 +32,9 @@ describe('calibration', () => {
     expect(pace).toBeCloseTo(2)
   })
 
-  it('clamps κ between 0.5 and 4', () => {
+  it('clamps κ between 0.5 and 4', async () => {
     const positive = fc.double({ min: 0, max: 1e9, noNaN: true })
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.array(fc.record({ estimatedMs: positive, actualMs: positive, ranMs: positive, medianMs: positive }), {
           minLength: 1,
@@ -124,8 +124,8 @@ describe('bestOfThree', () => {
     expect(chosen.has(18)).toBe(false)
   })
 
-  it('samples three distinct candidates uniformly', () => {
-    fc.assert(
+  it('samples three distinct candidates uniformly', async () => {
+    await fc.assert(
       fc.property(fc.integer({ min: 4, max: 30 }), fc.string(), (count, seed) => {
         const chance = seededUniform(seed)
         const seen: number[] = []
@@ -163,14 +163,14 @@ describe('bestOfThree', () => {
 })
 
 describe('prefetch', () => {
-  it("stays between one chunk and the worker's share of the remainder", () => {
+  it("stays between one chunk and the worker's share of the remainder", async () => {
     const input = fc.record({
       roundTripMs: fc.double({ min: 0, max: 10_000, noNaN: true }),
       chunkMs: fc.double({ min: 0, max: 1e6, noNaN: true }),
       chunksLeft: fc.nat(100_000),
       workers: fc.nat(1000)
     })
-    fc.assert(
+    await fc.assert(
       fc.property(input, given => {
         const depth = prefetchDepth(given)
         expect(depth).toBeGreaterThanOrEqual(1)

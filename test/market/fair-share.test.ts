@@ -1,10 +1,10 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { fairShares, FairQueue } from '../../src/market/fair-share.ts'
 
 describe('fairShares', () => {
-  it('is work-conserving and gives each party an equal share up to its demand', () => {
-    fc.assert(
+  it('is work-conserving and gives each party an equal share up to its demand', async () => {
+    await fc.assert(
       fc.property(
         fc.integer({ min: 1, max: 64 }),
         fc.array(fc.nat(100), { minLength: 1, maxLength: 12 }),
@@ -64,9 +64,9 @@ function simulate(
 }
 
 describe('FairQueue', () => {
-  it('shares time equally regardless of run length, with no idle slots', () => {
+  it('shares time equally regardless of run length, with no idle slots', async () => {
     const party = fc.integer({ min: 10, max: 2000 })
-    fc.assert(
+    await fc.assert(
       fc.property(fc.integer({ min: 1, max: 4 }), fc.array(party, { minLength: 2, maxLength: 5 }), (slots, runs) => {
         const forMs = 400_000
         const { given, idleMs } = simulate(

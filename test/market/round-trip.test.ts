@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { prefetchDepth, updateRoundTrip } from '../../src/market/estimate.ts'
 
@@ -29,8 +29,8 @@ function feed(
 }
 
 describe('the lease round-trip estimate', () => {
-  it('learns from idle slots and keeps idle time low', () => {
-    fc.assert(
+  it('learns from idle slots and keeps idle time low', async () => {
+    await fc.assert(
       fc.property(
         fc.double({ min: 1, max: 300, noNaN: true }),
         fc.double({ min: 100, max: 2000, noNaN: true }),

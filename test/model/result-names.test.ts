@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import type { JobSpec } from '../../src/model/job.ts'
 import { checkResultNames, resultNamer } from '../../src/model/result-names.ts'
@@ -36,14 +36,14 @@ it.each<readonly [readonly string[], Partial<JobSpec>]>([
   expect(() => checkResultNames(spec, spec.source)).toThrow(expect.objectContaining({ code: 'NS_E_CONFIG' }))
 })
 
-it('gives no two results of accepted inputs one path, and no file the path of a directory', () => {
+it('gives no two results of accepted inputs one path, and no file the path of a directory', async () => {
   const name = fc.tuple(fc.constantFrom('a', 'b', 'a/a', 'a.x/b'), fc.constantFrom('', '.x', '.x.y', '.x.gz', '.gz'))
   const paths = fc.uniqueArray(
     name.map(parts => parts.join('')),
     { minLength: 1, maxLength: 4 }
   )
   const result = fc.constantFrom(['r'], ['r.x'], ['r.gz'], ['r.x.gz'], ['a', 'b'], ['a.x', 'b.x'])
-  fc.assert(
+  await fc.assert(
     fc.property(paths, fc.array(result, { minLength: 4 }), (inputs, results) => {
       const spec = specOf(inputs)
       try {

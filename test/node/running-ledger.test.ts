@@ -1,4 +1,3 @@
-import '../../src/network/libp2p/polyfill.ts'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'

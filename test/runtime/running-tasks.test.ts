@@ -3,7 +3,7 @@ import { expect, onTestFinished, test, vi } from 'vitest'
 import { cancelledFailure, withoutRun } from '../../src/runtime/failures.ts'
 import { RunningTasks } from '../../src/runtime/running-tasks.ts'
 
-// AbortSignal.any leaks on a long-lived signal in Node 20, and an untrusted peer can recall thousands of queued tasks
+// AbortSignal.any leaks on a long-lived signal, and an untrusted peer can recall thousands of queued tasks
 // per second.
 test('cancels tasks on close without deriving from the long-lived signal', async () => {
   const any = vi.spyOn(AbortSignal, 'any')

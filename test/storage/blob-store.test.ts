@@ -5,7 +5,7 @@ import { syncBuiltinESMExports } from 'node:module'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { setImmediate } from 'node:timers/promises'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { SMALL_BLOB_BYTES } from '../../src/model/services.ts'
 import { openBlobStore } from '../../src/storage/blob-store.ts'
@@ -99,7 +99,7 @@ describe.each([0, 1, SMALL_BLOB_BYTES, SMALL_BLOB_BYTES + 1, 300_000])('a blob o
     await blobs.put(bytes)
     const position = fc.integer({ min: 0, max: size + 10 })
     await fc.assert(
-      fc.asyncProperty(position, position, async (start, end) => {
+      fc.property(position, position, async (start, end) => {
         expect(
           (await bytesOf(blobs.open(ref.sha256, { start, end }))).equals(bytes.subarray(start, Math.max(start, end)))
         ).toBe(true)

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect } from 'vitest'
 import { TEST_SEED } from './full.ts'
 
@@ -9,7 +9,7 @@ const MAX_BATCHES = 10
  * batches run until `isCovered` holds. A counterexample in any batch fails the test.
  */
 export async function assertCovered<T>(
-  property: fc.IAsyncProperty<T>,
+  property: fc.Property<T>,
   parameters: fc.Parameters<T>,
   isCovered: () => boolean
 ): Promise<void> {

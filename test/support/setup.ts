@@ -1,7 +1,7 @@
 // Runs before each test file. Files share a process, because loading the program again would take as long as the tests.
 import { syncBuiltinESMExports } from 'node:module'
 import { tmpdir } from 'node:os'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { afterAll, beforeEach, vi } from 'vitest'
 import { removeFolders } from './folder.ts'
 import { FULL, TEST_SEED } from './full.ts'

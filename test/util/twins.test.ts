@@ -2,7 +2,7 @@ import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { ed25519 } from '@noble/curves/ed25519.js'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, expectTypeOf, it, onTestFinished, vi } from 'vitest'
 import { webSocketAddress } from '../../src/network/libp2p/websocket-dialer.ts'
 import * as browserCrypto from '../../src/platform/crypto.browser.ts'
@@ -26,16 +26,16 @@ it('each browser twin has the exports of its Node module', () => {
 })
 
 describe("a browser's cryptography", () => {
-  it('hashes bytes and text as OpenSSL does, also with lone surrogates', () => {
+  it('hashes bytes and text as OpenSSL does, also with lone surrogates', async () => {
     const text = fc.string({ unit: fc.integer({ min: 0, max: 0xffff }).map(code => String.fromCharCode(code)) })
     const property = fc.property(fc.oneof(text, fc.uint8Array(), fc.constant('\ud800')), data => {
       expect(browserCrypto.sha256Hex(data)).toBe(nodeCrypto.sha256Hex(data))
       expect([...browserCrypto.sha256Bytes(data)]).toEqual([...nodeCrypto.sha256Bytes(data)])
     })
-    fc.assert(property)
+    await fc.assert(property)
   })
 
-  it('signs as OpenSSL does, and rejects other signatures without throwing', () => {
+  it('signs as OpenSSL does, and rejects other signatures without throwing', async () => {
     const bytes = (length: number) => fc.uint8Array({ minLength: length, maxLength: length })
     const property = fc.property(bytes(32), fc.uint8Array(), bytes(64), (seed, message, noise) => {
       const signature = nodeCrypto.ed25519Signer(seed)(message)
@@ -43,7 +43,7 @@ describe("a browser's cryptography", () => {
       const verify = browserCrypto.ed25519Verifier(ed25519.getPublicKey(seed))
       expect([verify(message, signature), verify(message, noise)]).toEqual([true, false])
     })
-    fc.assert(property, { numRuns: 20 })
+    await fc.assert(property, { numRuns: 20 })
   })
 })
 

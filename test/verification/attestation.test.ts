@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { type Attestation, attestationIsValid, signAttestation } from '../../src/verification/commitment.ts'
 import { namedSigner } from '../support/signer.ts'
@@ -30,11 +30,11 @@ describe('an attestation', () => {
     expect(attestationIsValid(ATTESTATION, '', signer)).toBe(false)
   })
 
-  it('is invalid if any field changes or the image digest is removed', () => {
+  it('is invalid if any field changes or the image digest is removed', async () => {
     const signature = signAttestation(ATTESTATION, signer)
     const { imageDigest: _, ...bare } = ATTESTATION
     expect(attestationIsValid(bare, signature, signer)).toBe(false)
-    fc.assert(
+    await fc.assert(
       fc.property(fc.constantFrom(...FIELDS), fc.string(), fc.nat(), (field, text, number) => {
         const value = typeof ATTESTATION[field] === 'number' ? number : text
         fc.pre(value !== ATTESTATION[field])

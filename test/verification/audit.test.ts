@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   type BatchMember,
@@ -35,8 +35,8 @@ const commitments = fc.uniqueArray(fc.uint8Array({ minLength: 32, maxLength: 32 
 const rate = fc.double({ min: 0.05, max: 0.25, noNaN: true })
 
 describe('the audit draw', () => {
-  it('verifies at every allowed audit rate', () => {
-    fc.assert(
+  it('verifies at every allowed audit rate', async () => {
+    await fc.assert(
       fc.property(commitments, rate, (all, share) => {
         const { lots, members, numbers } = batchOf(all)
         const drawn = [...drawAudits(numbers, share)]
@@ -46,8 +46,8 @@ describe('the audit draw', () => {
     )
   })
 
-  it('verifies when the number of audits is rounded at random', () => {
-    fc.assert(
+  it('verifies when the number of audits is rounded at random', async () => {
+    await fc.assert(
       fc.property(commitments, rate, (all, share) => {
         const { lots, members, numbers } = batchOf(all)
         const drawn = [...drawAudits(numbers, share, 'random')]
@@ -65,8 +65,8 @@ describe('the audit draw', () => {
     expect(audits / (4000 * size)).toBeCloseTo(0.05, 1.7)
   })
 
-  it('fails verification with a swapped result, a forged random value or a wrong rate', () => {
-    fc.assert(
+  it('fails verification with a swapped result, a forged random value or a wrong rate', async () => {
+    await fc.assert(
       fc.property(
         commitments.filter(all => all.length > 8),
         rate,
@@ -106,8 +106,8 @@ describe('the audit draw', () => {
     )
   })
 
-  it('ranks results independently of batching, so batching cannot bias it', () => {
-    fc.assert(
+  it('ranks results independently of batching, so batching cannot bias it', async () => {
+    await fc.assert(
       fc.property(
         commitments.filter(all => all.length > 2),
         fc.nat(),

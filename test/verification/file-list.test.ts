@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { fileListProblem } from '../../src/model/files.ts'
 
@@ -41,8 +41,8 @@ describe('a list of result files', () => {
     expect(fileListProblem(files, { outputFiles: Infinity, outputBytes: 0 })).toBeUndefined()
   })
 
-  it('never contains a ".." segment', () => {
-    fc.assert(
+  it('never contains a ".." segment', async () => {
+    await fc.assert(
       fc.property(fc.array(fc.constantFrom('a', 'b', '.'), { maxLength: 4 }), fc.nat(4), (parts, at) => {
         const path = [...parts.slice(0, at), '..', ...parts.slice(at)].join('/')
         expect(fileListProblem([file(path)], BOUNDS)).toContain('unsafe path')

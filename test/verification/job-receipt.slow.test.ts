@@ -12,7 +12,7 @@ import { SimulatedNetwork } from '../simulation/network.ts'
 import { receiptOf } from '../simulation/receipt.ts'
 import { SOAK } from '../support/full.ts'
 import { namedSigner } from '../support/signer.ts'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const signer = namedSigner('coordinator')
@@ -85,7 +85,7 @@ describe('a job receipt', () => {
   /** Flips random bits in a byte range and expects each flip to be detected. */
   async function changeBits(bytes: Uint8Array, from: number, to: number, runs: number): Promise<void> {
     await fc.assert(
-      fc.asyncProperty(fc.integer({ min: from, max: to - 1 }), fc.nat(7), async (at, bit) => {
+      fc.property(fc.integer({ min: from, max: to - 1 }), fc.nat(7), async (at, bit) => {
         const changed = Uint8Array.from(bytes)
         changed[at] = (changed[at] ?? 0) ^ (1 << bit)
         expect(await problems(changed)).not.toEqual([])

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { merkleRoot } from '../../src/util/merkle-tree.ts'
 import { merkleProof, provesLeaf } from './merkle-proof.ts'
@@ -6,8 +6,8 @@ import { merkleProof, provesLeaf } from './merkle-proof.ts'
 const leaves = fc.array(fc.uint8Array({ minLength: 32, maxLength: 32 }), { minLength: 1, maxLength: 40 })
 
 describe('a Merkle proof', () => {
-  it('verifies only for the right leaf and index', () => {
-    fc.assert(
+  it('verifies only for the right leaf and index', async () => {
+    await fc.assert(
       fc.property(leaves, fc.nat(), (all, pick) => {
         const index = pick % all.length
         const root = merkleRoot(all)

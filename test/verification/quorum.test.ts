@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { holdIdOf } from '../../src/ledger/accounts.ts'
 import { merkleRoot } from '../../src/util/merkle-tree.ts'
@@ -41,8 +41,8 @@ describe('commitments', () => {
   const attempt = { jobId: 'j-aaaaaaaaaaaaaaaa', chunk: 3, epoch: 2 }
   const bytes32 = fc.uint8Array({ minLength: 32, maxLength: 32 })
 
-  it('bind the result, attempt and worker', () => {
-    fc.assert(
+  it('bind the result, attempt and worker', async () => {
+    await fc.assert(
       fc.property(bytes32, bytes32, fc.nat(31), fc.integer({ min: 1, max: 255 }), (result, nonce, at, flip) => {
         const made = commitment(attempt, 'worker', result, nonce)
         const other = Uint8Array.from(result, (byte, i) => (i === at ? byte ^ flip : byte))
@@ -54,9 +54,9 @@ describe('commitments', () => {
     )
   })
 
-  it('give a different hold to every attempt, and a root that depends on every leaf', () => {
+  it('give a different hold to every attempt, and a root that depends on every leaf', async () => {
     expect(holdIdOf(attempt)).not.toBe(holdIdOf({ ...attempt, epoch: 3 }))
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(bytes32, { minLength: 1, maxLength: 9 }), fc.nat(8), (leaves, pick) => {
         const at = pick % leaves.length
         const changed = leaves.map((leaf, i) => (i === at ? Uint8Array.from(leaf, byte => byte ^ 1) : leaf))

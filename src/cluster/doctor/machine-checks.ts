@@ -23,7 +23,6 @@ import { readHardware } from '../../runtime/hardware/hardware.ts'
 import { errorMessage } from '../../model/errors.ts'
 import { type Gpu, type Hardware, isLendable } from '../../model/machine.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
-import { HASH_FLOODING, isVulnerableToHashFlooding } from '../../util/hash-flooding.ts'
 import { dataRoot } from '../../util/paths.ts'
 import { GPUS_NEED_ENGINE } from '../../worker/withheld.ts'
 import os from 'node:os'
@@ -103,22 +102,12 @@ const LOW_MEMORY_MIB = 768
 export async function checkMachine(): Promise<readonly Finding[]> {
   const hardware = await readHardware()
   return [
-    nodeVersion(),
+    ok('NODE_VERSION', `Node ${process.versions.node}`),
     await isolation(),
     await commandViews(),
     ...(await containers(hardware.gpus)),
     ...capacity(hardware)
   ]
-}
-
-function nodeVersion(): Finding {
-  const { node } = process.versions
-  const [major = 0, minor = 0] = node.split('.').map(Number)
-  if (major < 20 || (major === 20 && minor < 19))
-    return broken('NODE_VERSION', `Node ${node} is too old`, 'install Node 20.19 or newer')
-  return isVulnerableToHashFlooding()
-    ? warning('NODE_VERSION', `${HASH_FLOODING.hole}, so nodes start only in private networks`, HASH_FLOODING.remedy)
-    : ok('NODE_VERSION', `Node ${node}`)
 }
 
 async function isolation(): Promise<Finding> {

@@ -171,7 +171,7 @@ export async function programOutput(program: string, ...args: readonly string[])
 function reasonOf(error: unknown): string {
   const { stderr, code, message } = error as ExecFileException
   if (code === 'ENOENT') return 'there is no such program'
-  const lastLine = stderr?.trim().split('\n').at(-1) ?? ''
+  const lastLine = stderr?.toString().trim().split('\n').at(-1) ?? ''
   return lastLine === '' ? message : lastLine
 }
 

@@ -14,16 +14,9 @@ export interface DocumentPart {
 const MARKDOWN = new MarkdownIt({ html: true })
 MARKDOWN.core.ruler.enableOnly(['normalize', 'block'])
 
-/** Text yields at most three tokens per byte, but the parser also synthesizes missing table cells. */
-const TOKENS_PER_BYTE = 4
-const SPARE_TOKENS = 250_000
-
 /** Keeps only top-level tokens. Nested ones can take a thousand times the text's memory. */
 MARKDOWN.block.State = class extends MARKDOWN.block.State {
-  #left = SPARE_TOKENS + TOKENS_PER_BYTE * this.src.length
-
   override push(...about: Parameters<InstanceType<typeof MARKDOWN.block.State>['push']>) {
-    if (--this.#left < 0) throw badInput('the rows of tables in the Markdown lack too many cells', AS_TEXT)
     const token = super.push(...about)
     if (token.level > 0) this.tokens.pop()
     return token

@@ -20,7 +20,7 @@ interface PartContent extends Package {
 
 /** Optional engine dependencies ("parts"), pinned to the tested versions. */
 export const ENGINE_PARTS: Readonly<Record<EnginePart, PartContent>> = {
-  tables: { name: '@duckdb/node-api', version: '1.5.6-r.1' },
+  tables: { name: '@duckdb/node-api', version: '2.0.1-r.2' },
   images: { name: 'sharp', version: '0.35.6' },
   languages: {
     name: 'onnxruntime-web',

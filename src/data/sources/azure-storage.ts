@@ -1,4 +1,9 @@
-import { BlobServiceClient, type RestError, StorageSharedKeyCredential } from '@azure/storage-blob'
+import {
+  BlobServiceClient,
+  type RestError,
+  StorageResponseFormat,
+  StorageSharedKeyCredential
+} from '@azure/storage-blob'
 import { NightshiftError } from '../../model/errors.ts'
 import { acquireParsePermit } from '../../util/time-slicing.ts'
 import { azureLogin } from './azure-login.ts'
@@ -16,22 +21,25 @@ const PART_CONCURRENCY = 4
 const COPY_POLL_MS = 500
 /** With the default of 5000, parsing a page of long names blocks the event loop for seconds. */
 const PAGE = { maxPageSize: 500 }
+/** The default, Apache Arrow, is read as a stream, which `THROTTLE` does not see. */
+const LIST_FORMAT = StorageResponseFormat.Xml
 
-/** Throttles response parsing. A policy added through the SDK's options would run after its parser. */
-class ThrottledClient extends BlobServiceClient {
-  constructor(url: string, credential: StorageSharedKeyCredential | undefined, options: object) {
-    super(url, credential, options)
-    this.storageClientContext.pipeline.addPolicy(
-      {
-        name: 'turnToParse',
-        sendRequest: async (request, next) => {
-          const response = await next(request)
-          await acquireParsePermit(response.bodyAsText?.length ?? 0, request.abortSignal as AbortSignal | undefined)
-          return response
-        }
-      },
-      { phase: 'Retry' }
-    )
+interface SdkRequest {
+  readonly abortSignal?: AbortSignal
+}
+
+type Send = (request: SdkRequest) => Promise<{ readonly bodyAsText?: string | null }>
+
+/** Throttles response parsing. At this position the policy gets a response before any parser does. */
+const THROTTLE = {
+  position: 'perRetry',
+  policy: {
+    name: 'turnToParse',
+    async sendRequest(request: SdkRequest, next: Send): Promise<object> {
+      const response = await next(request)
+      await acquireParsePermit(response.bodyAsText?.length ?? 0, request.abortSignal)
+      return response
+    }
   }
 }
 
@@ -48,9 +56,10 @@ export function openAzureStorage(location: AzureLocation, connections: Connectio
       remedy: 'give the container alone as bucketName, and the directory in it as name'
     })
   const url = checkCustomEndpoint(endpoint, connections) ?? `https://${account}.blob.core.windows.net`
-  // the SDK forwards `agent`, although its types omit it
-  const options: object = { agent: /^http:/i.test(url) ? connections.httpAgent : connections.httpsAgent }
-  const container = new ThrottledClient(
+  const agent = /^http:/i.test(url) ? connections.httpAgent : connections.httpsAgent
+  // the SDK uses both, although its types omit them
+  const options: object = { agent, additionalPolicies: [THROTTLE] }
+  const container = new BlobServiceClient(
     sas === undefined ? url : `${url}?${sas}`,
     sas === undefined ? new StorageSharedKeyCredential(account, accountKey) : undefined,
     options
@@ -68,7 +77,7 @@ export function openAzureStorage(location: AzureLocation, connections: Connectio
     },
     async *list(prefix, abortSignal) {
       for await (const { segment } of container
-        .listBlobsFlat({ prefix, abortSignal, includeMetadata: true })
+        .listBlobsFlat({ prefix, abortSignal, includeMetadata: true, responseFormat: LIST_FORMAT })
         .byPage(PAGE))
         yield segment.blobItems
           .filter(({ metadata }) => !isDirectory(metadata))

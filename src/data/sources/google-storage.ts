@@ -161,7 +161,7 @@ function sanitizeRsaKey(pem: string): string | undefined {
   const form = RSA_HEAD.exec(der.toString('hex', 0, 20))?.[1]
   if (form === undefined) return undefined
   const given = createPrivateKey({ key: der, format: 'der', type: form === '02' ? 'pkcs1' : 'pkcs8' })
-  const key = given.export({ format: 'jwk' })
+  const key: Record<string, unknown> = { ...given.export({ format: 'jwk' }) }
   if (Object.entries(MAX_KEY_BYTES).some(([name, max]) => Buffer.byteLength(key[name] as string, 'base64url') > max))
     return undefined
   return createPrivateKey({ key, format: 'jwk' }).export({ type: 'pkcs8', format: 'pem' }).toString()

@@ -1,6 +1,5 @@
 import { TokenBucket } from '../../util/limits/rate.ts'
 import { LIMITS } from '../../model/limits.ts'
-import './polyfill.ts'
 import type { Server } from 'node:net'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { CircuitRelayServerComponents } from '@libp2p/circuit-relay-v2'

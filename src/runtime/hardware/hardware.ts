@@ -1,5 +1,5 @@
 import os from 'node:os'
-import { cpu } from 'systeminformation/lib/cpu.js'
+import { cpu } from 'systeminformation/cpu'
 import type { Hardware } from '../../model/machine.ts'
 import { freeBytes } from '../../fs/disk-reserve.ts'
 import { MIB } from '../../model/units.ts'

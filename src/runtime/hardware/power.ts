@@ -1,6 +1,6 @@
 import { readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import battery from 'systeminformation/lib/battery.js'
+import { battery } from 'systeminformation/battery'
 
 const ATTRIBUTES = ['type', 'scope', 'present', 'online', 'status'] as const
 type Supply = Record<(typeof ATTRIBUTES)[number], string>
@@ -9,7 +9,7 @@ type Supply = Record<(typeof ATTRIBUTES)[number], string>
 export async function isOnBattery(suppliesDir = '/sys/class/power_supply'): Promise<boolean> {
   if (process.platform !== 'linux')
     return await battery().then(
-      ({ hasBattery, acConnected }) => hasBattery && !acConnected,
+      batteries => batteries.some(({ acConnected }) => !acConnected),
       () => false
     )
   // The firmware chooses the names, so only the attributes say what a supply is.

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
-import { Writable, type Duplex } from 'node:stream'
+import { Writable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import zlib from 'node:zlib'
 import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
@@ -122,13 +122,8 @@ const WINDOW_BITS = 25
 export function decompressor(head: Uint8Array): (NodeJS.ReadWriteStream & Writable) | undefined {
   if (head[0] === 0x1f && head[1] === 0x8b) return zlib.createGunzip()
   if (head[0] !== 0x28 || head[1] !== 0xb5 || head[2] !== 0x2f || head[3] !== 0xfd) return undefined
-  const make = (zlib as { createZstdDecompress?: (options: object) => Duplex }).createZstdDecompress
-  if (make === undefined)
-    throw new NightshiftError('NS_E_IMAGE', 'the image has zstd layers, which this Node cannot read', {
-      remedy: 'use Node 22.15 or newer, or build the image with gzip layers'
-    })
-  const { ZSTD_d_windowLogMax: maxWindowParam } = zlib.constants as unknown as { ZSTD_d_windowLogMax: number }
-  const inflate = multiFrameDecoder(() => make({ params: { [maxWindowParam]: WINDOW_BITS } }))
+  const params = { [zlib.constants.ZSTD_d_windowLogMax]: WINDOW_BITS }
+  const inflate = multiFrameDecoder(() => zlib.createZstdDecompress({ params }))
   countStreamMemory(inflate, 2 ** WINDOW_BITS)
   return inflate
 }

@@ -346,7 +346,7 @@ async function* bodyOf({ body }: Response, signal: AbortSignal): AsyncGenerator<
       received += bytes.byteLength
       if (DOWNLOAD_CAP.isSet) await DOWNLOAD_CAP.take(bytes.byteLength, signal)
       yield bytes
-      // If aborted after the last bytes, Node 20's `fetch` would hang.
+      // If aborted after the last bytes, `fetch` can hang.
       signal.throwIfAborted()
     }
   } catch (error) {

@@ -1,8 +1,8 @@
 import { Duplex, PassThrough, pipeline, Readable } from 'node:stream'
 import { NightshiftError } from '../../model/errors.ts'
 
-// A `zstd:chunked` layer has a frame for each file, and its index in skippable frames. The decoder of Node 22 stops
-// after one frame, so the frames are delimited here (RFC 8878) and each gets a decoder of its own.
+// A `zstd:chunked` layer has a frame for each file, and its index in skippable frames. Node's decoder ignores
+// trailing garbage, so the frames are delimited here (RFC 8878) and each gets a decoder of its own.
 
 const FRAME_MAGIC = 0xfd2fb528
 /** Without its lowest four bits, which are free. */

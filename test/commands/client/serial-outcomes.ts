@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect } from 'vitest'
 import type { Nightshift } from '../../../src/sdk/client/nightshift.ts'
 
@@ -72,7 +72,7 @@ export async function expectSerialOutcomes(
   newDirectory: () => Promise<string>,
   parameters: { readonly numRuns: number }
 ): Promise<void> {
-  const property = fc.asyncProperty(scenarios, async ({ isScript, existing, overwrite, jobs, commands }) => {
+  const property = fc.property(scenarios, async ({ isScript, existing, overwrite, jobs, commands }) => {
     const ids = commands.map((_, i) => `c${i}`)
     const lines = commands.map(({ files, pause }, i) =>
       [`sleep 0.0${pause}`, ...files.map(name => FILES[name]?.step.replaceAll('$1', `c${i}`))].join('; ')

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { newAllocatorState, PoolAllocator, type QueueEntry } from '../../../src/coordinator/pools/allocator.ts'
 
@@ -136,7 +136,7 @@ it('cancels a timed-out submission that reaches the queue after the pool was rem
   expect([pool.run(300).isDeleted, pool.queue.size]).toEqual([true, 0])
 })
 
-it('stays within the maximum and leaks nothing under any sequence of faults', () => {
+it('stays within the maximum and leaks nothing under any sequence of faults', async () => {
   const phase = fc.record({
     seconds: fc.integer({ min: 1, max: 40 }),
     restarts: fc.boolean(),
@@ -155,5 +155,5 @@ it('stays within the maximum and leaks nothing under any sequence of faults', ()
     pool.run(20).run(300, { controller: 'up' })
     expect([pool.isDeleted, pool.queue.size]).toEqual([true, 0])
   })
-  fc.assert(property, { numRuns: 150 })
+  await fc.assert(property, { numRuns: 150 })
 })

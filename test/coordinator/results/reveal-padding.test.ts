@@ -1,7 +1,6 @@
 import { expect, it, onTestFinished } from 'vitest'
 import { RevealInbox } from '../../../src/coordinator/io/reveal-inbox.ts'
 import { decodeControlFrame } from '../../../src/network/control/frames.ts'
-import '../../../src/network/libp2p/polyfill.ts'
 import { encodeBody, refToWire } from '../../../src/protocol/codec.ts'
 import { Frame } from '../../../src/protocol/control.ts'
 import { field } from '../../network/support/wire.ts'

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { blobInputs, blockEnvironment } from '../../../src/data/blocks/task-inputs.ts'
 import { chunkFiles, layoutResults, resultsIndex } from '../../../src/data/blocks/task-files.ts'
@@ -49,12 +49,12 @@ describe('blockEnvironment', () => {
 describe('chunkFiles', () => {
   const files = (...paths: string[]): Array<{ path: string }> => paths.map(path => ({ path }))
 
-  it('orders by number', () => {
-    fc.assert(
-      fc.property(fc.integer({ min: 1, max: 300 }), fc.infiniteStream(fc.nat()), (count, random) => {
+  it('orders by number', async () => {
+    await fc.assert(
+      fc.property(fc.integer({ min: 1, max: 300 }), fc.iterator(fc.nat(), { minLength: Infinity }), (count, random) => {
         const ordered = Array.from({ length: count }, (_, n) => ({ path: `data_${n}.bin` }))
         const shuffled = ordered
-          .map(file => ({ file, key: random.next().value }))
+          .map(file => ({ file, key: random.next().value as number }))
           .sort((a, b) => a.key - b.key)
           .map(({ file }) => file)
         expect(chunkFiles(shuffled)).toEqual(ordered)
@@ -132,16 +132,13 @@ describe('layoutResults', () => {
       'a/c.t'
     )
     await fc.assert(
-      fc.asyncProperty(
-        fc.array(fc.uniqueArray(name, { maxLength: 8 }), { minLength: 1, maxLength: 12 }),
-        async chunks => {
-          // One task cannot write a file and a directory with the same name.
-          const possible = chunks.map(paths => paths.filter(path => !paths.some(other => other.startsWith(path + '/'))))
-          const placed = await placedPaths(...possible)
-          expect(new Set(placed).size).toBe(placed.length)
-          for (const path of placed) expect(placed.some(other => other.startsWith(path + '/'))).toBe(false)
-        }
-      ),
+      fc.property(fc.array(fc.uniqueArray(name, { maxLength: 8 }), { minLength: 1, maxLength: 12 }), async chunks => {
+        // One task cannot write a file and a directory with the same name.
+        const possible = chunks.map(paths => paths.filter(path => !paths.some(other => other.startsWith(path + '/'))))
+        const placed = await placedPaths(...possible)
+        expect(new Set(placed).size).toBe(placed.length)
+        for (const path of placed) expect(placed.some(other => other.startsWith(path + '/'))).toBe(false)
+      }),
       { numRuns: 500 }
     )
   })

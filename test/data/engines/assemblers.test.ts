@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process'
 import { readdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { type ArchiveEntry, zipArchive } from '../../../src/data/engines/archives.ts'
 import { folder } from '../../support/folder.ts'
@@ -133,7 +133,7 @@ describe('concat', () => {
 
   it('round-trips with the bytes partitioner', async () => {
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         fc.uint8Array({ maxLength: 200 }),
         fc.integer({ min: 1, max: 50 }),
         fc.integer({ min: 1, max: 20 }),
@@ -159,7 +159,7 @@ describe('concat', () => {
       .array(fc.constantFrom('a', 'bc', '\n', '\r\n', '"', ',', 'ü', ''), { maxLength: 40 })
       .map(parts => parts.join(''))
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         text,
         fc.integer({ min: 1, max: 5 }),
         fc.boolean(),
@@ -248,7 +248,7 @@ describe('csv', () => {
       mark: fc.boolean()
     })
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         table,
         fc.integer({ min: 1, max: 4 }),
         fc.boolean(),

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { DateTime } from 'luxon'
 import { describe, expect, it } from 'vitest'
 import { save, savedForm, seeded } from './saved-forms.ts'
@@ -65,7 +65,7 @@ const linesOf = (text: string): string[] => text.split(/\r?\n/).filter(line => l
 
 it.each(Object.entries(FAMILIES))('cuts and merges %s logs by the time of each line', async (_, format) => {
   await fc.assert(
-    fc.asyncProperty(entries, savedForm, async (found, form) => {
+    fc.property(entries, savedForm, async (found, form) => {
       const starts = [0, 1].map(host => ({ seconds: START + host, zone: 'UTC', host, message: 'up', trace: [] }))
       const all = [...starts, ...found].sort((a, b) => a.seconds - b.seconds)
       const write = (some: typeof all): string[] =>

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { validateParams } from '../../../src/data/blocks/params.ts'
 import { builtinEngines } from '../../../src/data/engines/engines.ts'
@@ -15,18 +15,14 @@ describe('passthrough', () => {
 describe('replicate', () => {
   it('makes n chunks of every file', async () => {
     await fc.assert(
-      fc.asyncProperty(
-        fc.integer({ min: 1, max: 20 }),
-        fc.array(fc.string(), { maxLength: 4 }),
-        async (n, contents) => {
-          const chunks = await texts(
-            'replicate',
-            sourceOf(Object.fromEntries(contents.map((content, index) => [`f${index}`, content]))),
-            { n }
-          )
-          expect(chunks).toEqual(contents.flatMap(content => Array<string>(n).fill(Buffer.from(content).toString())))
-        }
-      )
+      fc.property(fc.integer({ min: 1, max: 20 }), fc.array(fc.string(), { maxLength: 4 }), async (n, contents) => {
+        const chunks = await texts(
+          'replicate',
+          sourceOf(Object.fromEntries(contents.map((content, index) => [`f${index}`, content]))),
+          { n }
+        )
+        expect(chunks).toEqual(contents.flatMap(content => Array<string>(n).fill(Buffer.from(content).toString())))
+      })
     )
   })
 
@@ -246,12 +242,13 @@ describe('params', () => {
   it('makes one chunk per combination, each once', async () => {
     const axis = fc.uniqueArray(fc.integer(), { minLength: 1, maxLength: 5 })
     await fc.assert(
-      fc.asyncProperty(fc.dictionary(fc.constantFrom('a', 'b', 'c', 'd'), axis, { minKeys: 1 }), async grid => {
+      fc.property(fc.dictionary(fc.constantFrom('a', 'b', 'c', 'd'), axis, { minKeys: 1 }), async grid => {
         const chunks = await texts('params', bypassSource(), { grid })
         expect(chunks).toHaveLength(Object.values(grid).reduce((product, list) => product * list.length, 1))
         expect(new Set(chunks).size).toBe(chunks.length)
         for (const chunk of chunks) {
-          for (const [name, value] of Object.entries(JSON.parse(chunk) as object)) expect(grid[name]).toContain(value)
+          for (const [name, value] of Object.entries(JSON.parse(chunk) as object))
+            expect(grid[name as keyof typeof grid]).toContain(value)
         }
       })
     )

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import Papa from 'papaparse'
 import { describe, expect, it } from 'vitest'
 import { lineBlocks, tableBlocks } from '../../../src/data/engines/input/records.ts'
@@ -38,7 +38,7 @@ describe('CSV record boundaries', () => {
     )
     const rows = fc.array(fc.array(field, { maxLength: 3 }), { maxLength: 4 })
     await fc.assert(
-      fc.asyncProperty(rows, delimiter, piece, async (fields, mark, size) => {
+      fc.property(rows, delimiter, piece, async (fields, mark, size) => {
         const text = fields.map(row => `${row.join(mark)}\n`).join('')
         expect(await foundEnds(text, mark, size)).toEqual(parsedEnds(text, mark))
       }),
@@ -50,7 +50,7 @@ describe('CSV record boundaries', () => {
     const outcome = async (text: string, mark: string, size: number): Promise<unknown> =>
       await foundEnds(text, mark, size).catch((error: { code: string }) => error.code)
     await fc.assert(
-      fc.asyncProperty(anything, delimiter, piece, async (text, mark, size) => {
+      fc.property(anything, delimiter, piece, async (text, mark, size) => {
         expect(await outcome(text, mark, size)).toEqual(await outcome(text, mark, 1000))
       }),
       { numRuns: 1000 }

@@ -1,5 +1,5 @@
 import { gzipSync } from 'node:zlib'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { SOAK } from '../../support/full.ts'
 
 const ENCODERS = {

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { DateTime } from 'luxon'
 import Papa from 'papaparse'
 import { expect, it } from 'vitest'
@@ -83,7 +83,7 @@ const fieldsOf = (records: readonly { fields: object }[]): object[] => records.m
 
 it('rows and csv keep every value', async () => {
   await fc.assert(
-    fc.asyncProperty(table, fc.integer({ min: 20, max: 200 }), async ({ records, files, read, ending }, piece) => {
+    fc.property(table, fc.integer({ min: 20, max: 200 }), async ({ records, files, read, ending }, piece) => {
       const chunks = await partition('rows', sourceOf(files, piece), { count: 1 })
       expect(chunks).toHaveLength(records.length)
       const output = await assemble(
@@ -98,7 +98,7 @@ it('rows and csv keep every value', async () => {
 
 it('range cuts by instant, and sorted restores the table', async () => {
   await fc.assert(
-    fc.asyncProperty(table, fc.constantFrom('day', 'week', 'month'), async ({ records, files, read }, every) => {
+    fc.property(table, fc.constantFrom('day', 'week', 'month'), async ({ records, files, read }, every) => {
       const start = ({ seconds }: { seconds: number }): number =>
         +DateTime.fromSeconds(seconds, { zone: 'UTC' }).startOf(every)
       const starts = [...new Set(records.map(start))].sort((a, b) => a - b)
@@ -115,7 +115,7 @@ it('range cuts by instant, and sorted restores the table', async () => {
 
 it('sorted orders amounts and instants exactly', async () => {
   await fc.assert(
-    fc.asyncProperty(
+    fc.property(
       table,
       fc.constantFrom('amount', 'at'),
       fc.constantFrom(1, -1),
@@ -134,7 +134,7 @@ it('sorted orders amounts and instants exactly', async () => {
 it('merge adds exactly, and takes the last and the latest value', async () => {
   const combine = { amount: 'sum', id: 'last', at: 'max', note: 'first' }
   await fc.assert(
-    fc.asyncProperty(table, async ({ records, files, read }) => {
+    fc.property(table, async ({ records, files, read }) => {
       const merged = read((await runTables('merge', files, { key: 'group', combine })).texts[0])
       expect(merged).toHaveLength(new Set(records.map(({ fields }) => fields.group)).size)
       for (const { group, amount = '', id, at } of merged) {

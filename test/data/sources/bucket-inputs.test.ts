@@ -1,5 +1,5 @@
 import { text } from 'node:stream/consumers'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { listInput } from '../../../src/coordinator/io/list-input.ts'
 import { type Bucket, bucketStore } from '../../../src/data/sources/bucket.ts'
@@ -23,7 +23,7 @@ it('gives every legal key a safe path of its own', async () => {
   const piece = fc.constantFrom('a', ':', '/', '.', '\\', '\n', '%5C', '\u00e9', 'e\u0301', '😀', 'x'.repeat(200))
   const key = fc.array(piece, { minLength: 1, maxLength: 5 }).map(pieces => pieces.join(''))
   await fc.assert(
-    fc.asyncProperty(fc.uniqueArray(key, { maxLength: 200, size: 'max' }), async keys => {
+    fc.property(fc.uniqueArray(key, { maxLength: 200, size: 'max' }), async keys => {
       const paths = Object.values(await listed('', keys))
       expect(new Set(paths.map(checkRelativePath))).toEqual(new Set(paths))
       expect(new Set(paths).size).toBe(keys.filter(key => !key.endsWith('/')).length)

@@ -3,7 +3,7 @@ import { mkdir, readdir, symlink } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { blobSource, bypassSource, openSource } from '../../../src/data/sources/input-files.ts'
 import { openBlobStore } from '../../../src/storage/blob-store.ts'
@@ -30,7 +30,7 @@ describe('openSource', () => {
     const { files, close } = await openSource(join(dir, 'in.txt'))
     expect(await contents(files)).toEqual([['in.txt', 'hello world']])
     await fc.assert(
-      fc.asyncProperty(fc.integer({ min: 0, max: 15 }), fc.integer({ min: 0, max: 15 }), async (start, end) => {
+      fc.property(fc.integer({ min: 0, max: 15 }), fc.integer({ min: 0, max: 15 }), async (start, end) => {
         expect(await textOf(files[0]!.open({ start, end }))).toBe('hello world'.slice(start, Math.max(start, end)))
       })
     )

@@ -1,4 +1,4 @@
-import { createPrivateKey, generateKeyPairSync, type JsonWebKey } from 'node:crypto'
+import { createPrivateKey, generateKeyPairSync } from 'node:crypto'
 import type { IncomingMessage, RequestListener } from 'node:http'
 import { Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
@@ -9,7 +9,6 @@ import { resolveRemoteLocation } from '../../../src/data/sources/locations.ts'
 import { openRemoteStore, readRemoteFile } from '../../../src/data/sources/remote-stores.ts'
 import type { RemoteFile } from '../../../src/data/sources/store-types.ts'
 import { startService } from './service.ts'
-import { orUndefined } from '../../../src/util/fallible.ts'
 
 /** The only file of a fake service that handles downloads with `answer`. */
 async function fileAt(answer: RequestListener, metadata = {}): Promise<RemoteFile> {
@@ -95,8 +94,8 @@ async function openWithKey(key: string | Buffer, bucket = 'data'): Promise<strin
 /** The RSA key with components replaced by values of these byte lengths. */
 function keyWith(lengths: Readonly<Record<string, number>>): string | Buffer {
   const numbers = Object.entries(lengths).map(([name, bytes]) => [name, Buffer.alloc(bytes, 255).toString('base64url')])
-  const key = { ...privateKey.export({ format: 'jwk' }), ...Object.fromEntries(numbers) } as JsonWebKey
-  // as DER, because Node 26 refuses a JWK whose numbers do not fit together
+  const key = { ...privateKey.export({ format: 'jwk' }), ...Object.fromEntries(numbers) } as Record<string, string>
+  // as DER, because Node refuses a JWK whose numbers do not fit together
   const encoded = (tag: number, body: Buffer): Buffer =>
     Buffer.from([tag, 0x82, body.length >> 8, body.length, ...body])
   const integers = (['n', 'e', 'd', 'p', 'q', 'dp', 'dq', 'qi'] as const).map(name => {
@@ -121,11 +120,8 @@ it.each([
   await expect(openWithKey(key)).rejects.toMatchObject({ code: 'NS_E_CONFIG' })
 })
 
-// the OpenSSL of Node 26 cannot load such a key at all
-const withLongFactor = orUndefined(() => keyWith({ p: 700, dp: 700 }))
-
-it.runIf(withLongFactor !== undefined)('rejects a key with a long factor', async () => {
-  await expect(openWithKey(withLongFactor ?? '')).rejects.toMatchObject({ code: 'NS_E_CONFIG' })
+it('needs no check of a long factor, since OpenSSL cannot load such a key', () => {
+  expect(() => keyWith({ p: 700, dp: 700 })).toThrow()
 })
 
 it.each(['data/o/huge?alt=media&x=', '../../../data/huge#', '..'])(

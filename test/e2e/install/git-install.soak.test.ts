@@ -11,8 +11,6 @@ import { Internet } from '../../support/netns.ts'
 const run = promisify(execFile)
 const UID = 65534
 const INSTALL_TIMEOUT_MS = 2_400_000
-/** Installed by scripts/prerequisites. */
-const NODE_LTS = resolve('node_modules/.cache/nightshift/node-lts')
 /** How this machine reaches the npm registry. */
 const REGISTRY_ENV = Object.entries(process.env).filter(([name]) =>
   /_proxy$|_CERT|^npm_config_(registry|cafile)$/i.test(name)
@@ -40,7 +38,6 @@ describe.runIf(process.getuid?.() === 0)('the committed tree, installed from a g
     await internet.host('laptop', 1)
     await internet.host('desktop', 2)
     await run('git', ['clone', '--quiet', '--bare', '--depth=1', `file://${resolve()}`, join(dir, 'nightshift.git')])
-    await run('cp', ['-a', NODE_LTS, dir])
     await run('chown', ['-R', `${UID}:${UID}`, dir])
     // A build takes minutes, so the global installation reuses this one. scripts/test-install makes one from git.
     await shell(`mkdir client; cd client; echo {} > package.json
@@ -50,40 +47,39 @@ describe.runIf(process.getuid?.() === 0)('the committed tree, installed from a g
   }, INSTALL_TIMEOUT_MS)
   afterAll(async () => await internet.close())
 
-  it.each([
-    ['normal', 'default'],
-    ['old', 'default'],
-    ['denied', 'default'],
-    ['normal', 'lts']
-  ] as const)('runs up, join, map and a partitioned job: %s bubblewrap, %s Node', async (kind, node) => {
-    const path = await pathWithBubblewrap(kind, `${node === 'lts' ? `${dir}/node-lts/bin:` : ''}${defaultPath()}`)
-    const machine = (host: string) => ({ host, path, home: join(dir, `${host}-${kind}-${node}`) })
-    const [laptop, desktop] = [machine('laptop'), machine('desktop')]
-    for (const one of [laptop, desktop])
-      onTestFinished(async () => {
-        await shell('nightshift down', one)
-      })
+  it.each(['normal', 'old', 'denied'] as const)(
+    'runs up, join, map and a partitioned job: %s bubblewrap',
+    async kind => {
+      const path = await pathWithBubblewrap(kind, defaultPath())
+      const machine = (host: string) => ({ host, path, home: join(dir, `${host}-${kind}`) })
+      const [laptop, desktop] = [machine('laptop'), machine('desktop')]
+      for (const one of [laptop, desktop])
+        onTestFinished(async () => {
+          await shell('nightshift down', one)
+        })
 
-    const flags = kind === 'denied' ? '--allow-process-isolation' : ''
-    const up = JSON.parse(await shell(`nightshift up --name laptop ${flags} --output json`, laptop))
-    await shell(`echo ${up.join.code} | nightshift join - --name desktop ${flags}`, desktop)
-    const { nodes } = JSON.parse(await shell('nightshift node list --output json', laptop))
-    expect(nodes).toMatchObject([{ connected: true }, { connected: true }])
+      const flags = kind === 'denied' ? '--allow-process-isolation' : ''
+      const up = JSON.parse(await shell(`nightshift up --name laptop ${flags} --output json`, laptop))
+      await shell(`echo ${up.join.code} | nightshift join - --name desktop ${flags}`, desktop)
+      const { nodes } = JSON.parse(await shell('nightshift node list --output json', laptop))
+      expect(nodes).toMatchObject([{ connected: true }, { connected: true }])
 
-    await shell(
-      `mkdir -p project/data; cd project
+      await shell(
+        `mkdir -p project/data; cd project
       for i in 1 2 3 4; do echo "file $i" > "data/part $i.txt"; done
       nightshift map 'data/part [12].txt' -- gzip -k {}
       nightshift node pause   # the rest must run on the desktop
       nightshift map 'data/part [34].txt' -- gzip -k {}
       nightshift app new hello; seq 1000 > numbers.txt
       nightshift job run --app hello --partitioner lines --param partitioner.count=250 --input numbers.txt --out result`,
-      laptop
-    )
-    const output = async (name: string) => await readFile(join(laptop.home, 'project', name))
-    for (const i of [1, 2, 3, 4]) expect(String(gunzipSync(await output(`data/part ${i}.txt.gz`)))).toBe(`file ${i}\n`)
-    expect(JSON.parse(String(await output('result/total.json')))).toMatchObject({ lines: 1000 })
-  })
+        laptop
+      )
+      const output = async (name: string) => await readFile(join(laptop.home, 'project', name))
+      for (const i of [1, 2, 3, 4])
+        expect(String(gunzipSync(await output(`data/part ${i}.txt.gz`)))).toBe(`file ${i}\n`)
+      expect(JSON.parse(String(await output('result/total.json')))).toMatchObject({ lines: 1000 })
+    }
+  )
 
   it('has notices and an SBOM for bundled, copied and embedded code', async () => {
     const dist = join(dir, 'prefix/lib/node_modules/nightshift/dist')

@@ -2,7 +2,7 @@
 import { execFileSync } from 'node:child_process'
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { setTimeout as delay } from 'node:timers/promises'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { UserMachines } from '../../support/user-machines.ts'
 import { TEST_SEED } from '../../support/full.ts'
@@ -31,11 +31,12 @@ const SCENARIOS: readonly Scenario[] = [
 ]
 
 /** Each scenario is cut twice while it runs, and once when it has reported its end. */
-const CUTS = SCENARIOS.flatMap((scenario, i) => {
+const cuts = SCENARIOS.map(async (scenario, i) => {
   const points = fc.record({ after: fc.integer({ min: 1, max: 12 }), laterMs: fc.nat(100) })
-  const seeded = fc.sample(points, { seed: TEST_SEED + i, numRuns: 2, unbiased: true })
+  const seeded = await fc.sample(fc.noBias(points), { seed: TEST_SEED + i, numRuns: 2 })
   return [...seeded, { after: NAMES.length, laterMs: 0 }].map(point => ({ ...scenario, ...point }))
 })
+const CUTS = (await Promise.all(cuts)).flat()
 
 describe.runIf(process.getuid?.() === 0 && existsSync('/dev/loop-control'))('after a power cut', () => {
   let machines: UserMachines

@@ -62,7 +62,7 @@ describe('a private network', () => {
     const networkKey = await newKey()
     const heard: Buffer[] = []
     const untrusted = createServer(socket => {
-      socket.on('data', data => heard.push(data)).on('error', () => undefined)
+      socket.on('data', (data: Buffer) => heard.push(data)).on('error', () => undefined)
       socket.write(randomBytes(NONCE_BYTES))
     })
     await once(untrusted.listen(0, '127.0.0.1'), 'listening')

@@ -1,6 +1,6 @@
 import { type AddressInfo, createServer } from 'node:net'
 import { multiaddr, type ProtocolCodec, registry } from '@multiformats/multiaddr'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { hostNetwork } from '../../../src/network/addresses.ts'
 import { serveJsonRequests, sendJsonRequest } from '../../../src/network/json-request.ts'
@@ -89,7 +89,7 @@ describe('dial-back', () => {
     expect(await requestDialBack(await rawPeer(), coordinator, [address])).toEqual([{ address, outcome: 'WRONG_PEER' }])
   })
 
-  it('dials only the source IP of the request', () => {
+  it('dials only the source IP of the request', async () => {
     const octet = fc.integer({ min: 0, max: 255 })
     const claim = fc.oneof(
       fc
@@ -100,7 +100,7 @@ describe('dial-back', () => {
       fc.constant('/unix/tmp/socket'),
       fc.string()
     )
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(claim, { maxLength: 16 }), claims => {
         const { dials } = planDials(claims, '192.0.2.7')
         expect(dials.length).toBeLessThanOrEqual(4)

@@ -235,7 +235,7 @@ describe('libp2p protocols under attack', () => {
       })
       // Depending on timing, the node may close gracefully, which only half-closes the stream.
       for (const end of ['close', 'remoteCloseWrite'] as const) stream.addEventListener(end, () => socket.destroy())
-      socket.on('data', data => {
+      socket.on('data', (data: Buffer) => {
         if (stream.status === 'open') stream.send(data)
       })
       endNext = () => Object.assign(stream, { getSendFlags: () => FIN })

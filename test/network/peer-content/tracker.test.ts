@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { ContentTracker, SwarmMember, type TrackedDownload } from '../../../src/coordinator/peer-content/tracker.ts'
 import { GRACE_TICKS } from '../../../src/util/limits/pace.ts'
@@ -100,12 +100,12 @@ it('finds out quickly that no worker reaches another', () => {
   expect(simulate(8, link, 40).failures).toBe(simulate(8, link, 10).failures)
 })
 
-it('delivers to every worker, whichever links are broken', () => {
+it('delivers to every worker, whichever links are broken', async () => {
   const property = fc.property(fc.array(fc.boolean(), { minLength: 64, maxLength: 64 }), broken => {
     const { doneAt } = simulate(8, (from, to) => (broken[8 * from + to] === true ? 'fails' : SIZE / 2), 3)
     expect(Math.max(...doneAt)).toBeLessThan(30)
   })
-  fc.assert(property)
+  await fc.assert(property)
 })
 
 it('replaces a seed that leaves, and forgets a failure in time', () => {

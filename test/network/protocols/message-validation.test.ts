@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { decodeControlFrame } from '../../../src/network/control/frames.ts'
 import { PeerFault } from '../../../src/network/peer-faults.ts'
@@ -118,8 +118,8 @@ describe('messages', () => {
       }).toThrow(why)
   })
 
-  it('throw only PeerFault for random bytes', () => {
-    fc.assert(
+  it('throw only PeerFault for random bytes', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 300 }), bytes => {
         opensOrIsRefused(() => decodeControlFrame(bytes, PEER))
         opensOrIsRefused(() => decodeControlFrame(Frame.encode({ messages: [new Uint8Array(bytes)] }), PEER))
@@ -128,8 +128,8 @@ describe('messages', () => {
     )
   })
 
-  it('throw only PeerFault for mutated frames', () => {
-    fc.assert(
+  it('throw only PeerFault for mutated frames', async () => {
+    await fc.assert(
       fc.property(fc.subarray([...SAMPLES], { minLength: 1 }), flips, (messages, changes) => {
         const frame = Frame.encode({ messages: messages.map(encodeBody) })
         opensOrIsRefused(() => decodeControlFrame(mutated(frame, changes), PEER))
@@ -138,8 +138,8 @@ describe('messages', () => {
     )
   })
 
-  it('throw only PeerFault for mutated bodies', () => {
-    fc.assert(
+  it('throw only PeerFault for mutated bodies', async () => {
+    await fc.assert(
       fc.property(fc.constantFrom(...SAMPLES), flips, (message, changes) => {
         const frame = Frame.encode({ messages: [mutated(encodeBody(message), changes)] })
         opensOrIsRefused(() => {

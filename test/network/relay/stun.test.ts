@@ -1,6 +1,6 @@
 import { createSocket, type Socket } from 'node:dgram'
 import { once } from 'node:events'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it, onTestFinished } from 'vitest'
 import { stunResponse } from '../../../src/network/circuits/stun-server.ts'
 import { startNode, until } from '../support/nodes.ts'
@@ -19,14 +19,14 @@ it('encodes the address as in the IPv4 sample of RFC 5769', () => {
   expect(stunResponse(request(20), FROM)?.toString('hex')).toBe(expected)
 })
 
-it('never answers with more bytes than it received, nor answers a response', () => {
+it('never answers with more bytes than it received, nor answers a response', async () => {
   const packets = fc.oneof(fc.uint8Array({ maxLength: 64 }), fc.nat(64).map(request))
   const property = fc.property(packets, packet => {
     const response = stunResponse(Buffer.from(packet), FROM)
     expect(response?.length ?? 0).toBeLessThanOrEqual(packet.length)
     expect(response && stunResponse(response, FROM)).toBeUndefined()
   })
-  fc.assert(property)
+  await fc.assert(property)
 })
 
 it('answers only hosts that are connected to the relay', async () => {

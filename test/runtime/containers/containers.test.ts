@@ -3,7 +3,7 @@ import { chmod, chown } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { Demux } from '../../../src/runtime/containers/container.ts'
 import { ContainerExecutor, NO_ENGINE } from '../../../src/runtime/containers/container-executor.ts'
@@ -145,8 +145,8 @@ describe('containerSpec', () => {
 })
 
 describe("an engine's attach stream", () => {
-  it('is demultiplexed identically for any read size', () => {
-    fc.assert(
+  it('is demultiplexed identically for any read size', async () => {
+    await fc.assert(
       fc.property(
         fc.array(fc.record({ err: fc.boolean(), text: fc.string({ maxLength: 30 }) })),
         fc.array(fc.integer({ min: 1, max: 20 }), { minLength: 1 }),

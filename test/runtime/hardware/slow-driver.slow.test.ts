@@ -31,7 +31,9 @@ function hang(): () => number {
   const realSetTimeout = setTimeout
   const timers = vi
     .spyOn(globalThis, 'setTimeout')
-    .mockImplementation((onEnd, ms, ...args) => realSetTimeout(onEnd, ms === TOOL_TIMEOUT_MS ? 100 : ms, ...args))
+    .mockImplementation((onEnd, ms, ...args: unknown[]) =>
+      realSetTimeout(onEnd, ms === TOOL_TIMEOUT_MS ? 100 : ms, ...args)
+    )
   return () => timers.mock.calls.filter(([, ms]) => ms === TOOL_TIMEOUT_MS).length
 }
 

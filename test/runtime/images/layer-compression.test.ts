@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process'
 import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
-import zlib, { gzipSync } from 'node:zlib'
+import { gzipSync } from 'node:zlib'
 import { describe, expect, it } from 'vitest'
 import { verifiedLayer } from '../../../src/runtime/images/layers.ts'
 import { sha256, tar } from '../../containers/support/image.ts'
@@ -14,7 +14,6 @@ async function read(unpacked: Uint8Array, packed = unpacked, maxBytes = 1024 ** 
   for await (const _ of verifiedLayer(part, `sha256:${sha256(unpacked)}`, data, { bytes: maxBytes }));
 }
 
-const READS_ZSTD = 'createZstdDecompress' in zlib
 const compress = (input: Uint8Array): Buffer => execFileSync('zstd', ['--quiet'], { input })
 
 const file = (name: string, content = 'x'): { name: string; content: string } => ({ name, content })
@@ -26,12 +25,7 @@ describe('a compressed layer', () => {
     await read(layer, Buffer.concat([gzipSync(layer.subarray(0, 9)), gzipSync(layer.subarray(9))]))
   })
 
-  it.skipIf(READS_ZSTD)('is refused with a code where Node cannot read zstd', async () => {
-    const layer = await tar([file('a')])
-    await expect(read(layer, compress(layer))).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
-  })
-
-  it.runIf(READS_ZSTD)('may have many zstd frames and skippable ones, as zstd:chunked has', async () => {
+  it('may have many zstd frames and skippable ones, as zstd:chunked has', async () => {
     const layer = await tar([file('a', '0'.repeat(400_000)), file('b', [...Array(50_000).keys()].join())])
     const cuts = [0, 0, 100, 1000, 450_000]
     const frames = cuts.map((at, i) => {
@@ -44,7 +38,7 @@ describe('a compressed layer', () => {
       await expect(read(layer, damaged)).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
   })
 
-  it.runIf(READS_ZSTD)('is rejected with a zstd frame that its digest omits, or an oversized window', async () => {
+  it('is rejected with a zstd frame that its digest omits, or an oversized window', async () => {
     const layer = await tar([file('a')])
     await read(layer, compress(layer))
     await expect(read(layer, Buffer.concat([compress(layer), compress(layer)]))).rejects.toThrow(/a layer/)

@@ -162,13 +162,13 @@ it('evicts a host with many small images before one with a single larger image',
   expect(new Set(failed.map(text => text.split(':')[0]))).toEqual(new Set(['flood']))
 })
 
-it.skipIf(!('createZstdDecompress' in zlib))('charges zstd decoders while they are open', async () => {
+it('charges zstd decoders while they are open', async () => {
   const open = (): Readable => decompressor(Buffer.from('28b52ffd', 'hex')) as unknown as Readable
   await once(open().destroy(), 'close')
   const [first, second] = [open(), open()]
   await expect(once(first, 'close')).rejects.toThrow('has memory for')
   await once(second.destroy(), 'close')
-  const layer = (zlib as unknown as { zstdCompressSync: (bytes: Buffer) => Buffer }).zstdCompressSync(await tar([]))
+  const layer = zlib.zstdCompressSync(await tar([]))
   const pieces = Readable.from([layer.subarray(0, 8), layer.subarray(8)])
   for await (const _ of verifiedLayer(partOf(layer), '', pieces, { bytes: MIB })) break
   await allFree()

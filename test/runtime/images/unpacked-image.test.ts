@@ -36,7 +36,7 @@ describe('an image that is unpacked into a folder', () => {
     for (const [name, content] of entries) {
       if (content === undefined) tar.entry({ name, mtime, type: 'directory', mode: 0o755 })
       else if (typeof content === 'string') tar.entry({ name, mtime, mode: 0o4755 }, content)
-      else tar.entry({ name, mtime, type: content.type ?? 'symlink', linkname: content.to })
+      else tar.entry({ name, mtime, type: content.type ?? 'symlink', linkname: content.to }, '')
     }
     tar.finalize()
     return gzipSync(await buffer(tar))
@@ -58,7 +58,7 @@ describe('an image that is unpacked into a folder', () => {
 
   test('discards a partially read layer, which other images would share', async () => {
     const [packed, folder] = [join(dir, 'layer.tar'), join(dir, 'layer')]
-    // Zeros end a gzip stream in every Node version, as a frame boundary can end zstd in Node 22.
+    // Zeros end a gzip stream.
     writeFileSync(packed, Buffer.concat([await layer([['a', 'x']]), Buffer.alloc(9), await layer([['b', 'x']])]))
     await expect(unpackLayer(packed, folder, new AbortController().signal)).rejects.toThrow(/trailing data/)
     expect(existsSync(folder)).toBe(false)

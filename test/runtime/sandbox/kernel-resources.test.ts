@@ -80,14 +80,16 @@ print(*[line.split()[1] for line in open('/proc/self/status') if 'VmLck' in line
 
   test('cannot exhaust global kernel resources, such as AIO contexts', async () => {
     const script = `
-import ctypes, mmap, os, platform
+import ctypes, mmap, platform
 libc = ctypes.CDLL(None, use_errno=True)
 io_setup = {'x86_64': 206, 'aarch64': 0}[platform.machine()]
 print(libc.syscall(io_setup, 1, ctypes.byref(ctypes.c_long())), ctypes.get_errno(), libc.syscall(447, 0))
-for ask in lambda: mmap.mmap(-1, 2 ** 21, mmap.MAP_PRIVATE | 0x40000), lambda: os.memfd_create('huge', os.MFD_HUGETLB):
-    try: ask()
-    except OSError as error: print(error.errno)
-print(os.memfd_create('usual') > 0)`
+try: mmap.mmap(-1, 2 ** 21, mmap.MAP_PRIVATE | 0x40000)
+except OSError as error: print(error.errno)
+# portable builds of Python lack os.memfd_create
+MFD_HUGETLB = 4
+if libc.memfd_create(b'huge', MFD_HUGETLB) < 0: print(ctypes.get_errno())
+print(libc.memfd_create(b'usual', 0) > 0)`
     const { outcome } = await run(executor, hostTask(script, { entrypoint: 'main.py' }))
     expect(outcome.logs.stdout).toBe('-1 38 -1\n1\n22\nTrue\n')
   })

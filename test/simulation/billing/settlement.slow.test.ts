@@ -1,7 +1,7 @@
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { SETTLE_AFTER_MS } from '../../../src/coordinator/billing/settlement.ts'
 import { recordOf } from '../../../src/worker/billing/accounts.ts'
@@ -166,8 +166,8 @@ describe('payment', () => {
     expect(Number(network.earned('sleeper')) / 1e6).toBeLessThan(100 * 7)
   })
 
-  it('never exceeds the budget or the per-chunk price limit', () => {
-    fc.assert(
+  it('never exceeds the budget or the per-chunk price limit', async () => {
+    await fc.assert(
       fc.property(
         fc.integer({ min: 1, max: 1_000_000 }),
         fc.bigInt({ min: 1n, max: 5_000_000n }),

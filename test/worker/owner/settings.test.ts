@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { PROFILE_RULES, PROFILES, WEEKDAYS } from '../../../src/model/owner-rules.ts'
 import { type Allowance, allowanceOf, type Conditions, IDLE_CONDITIONS } from '../../../src/worker/owner/allowance.ts'
@@ -145,8 +145,8 @@ describe('an allowance', () => {
     expect(at(NOON + 1000)).toMatchObject({ suspended: false, takesWork: true })
   })
 
-  it('never exceeds the caps, and always says why it takes no work', () => {
-    fc.assert(
+  it('never exceeds the caps, and always says why it takes no work', async () => {
+    await fc.assert(
       fc.property(
         fc.record({
           otherLoad: fc.float({ min: 0, max: 100, noNaN: true }),

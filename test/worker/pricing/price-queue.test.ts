@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import type { Announce } from '../../../src/protocol/control.ts'
 import { rulesOf } from '../../../src/worker/owner/settings.ts'
@@ -65,14 +65,14 @@ describe('PriceQueue', () => {
     expect([askedAt(0), askedAt(1000)]).toEqual([PRICE_SCRIPT_RATE.burst, PRICE_SCRIPT_RATE.perSecond])
   })
 
-  it('never lets one coordinator exceed its share while another waits', () => {
+  it('never lets one coordinator exceed its share while another waits', async () => {
     const coordinator = fc.constantFrom('a', 'b', 'c', 'd', 'e', 'f')
     const event = fc.oneof(
       fc.record({ coordinator, job: fc.nat({ max: 20 }), round: fc.nat({ max: 2 }) }),
       fc.record({ answers: fc.nat({ max: 3 }) }),
       fc.record({ leaves: coordinator })
     )
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(event, { maxLength: 200 }), events => {
         const queue = new PriceQueue()
         const waiting = new Set<string>()

@@ -1,7 +1,7 @@
 import { chmod, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { chunkPrice, clampPrice, tariffPrice } from '../../../src/market/pricing.ts'
 import { UNITS_PER_BYC } from '../../../src/model/bytechip.ts'
@@ -40,9 +40,9 @@ describe("an owner's prices", () => {
     )
   })
 
-  it('never leave their bounds', () => {
+  it('never leave their bounds', async () => {
     const amount = fc.bigInt({ min: 0n, max: 10n ** 15n })
-    fc.assert(
+    await fc.assert(
       fc.property(amount, amount, amount, (price, a, b) => {
         const [least, most] = a < b ? [a, b] : [b, a]
         const asked = clampPrice(price, least, most)
@@ -140,8 +140,8 @@ describe('a price script', () => {
     })
   })
 
-  it('never yields a negative price from arbitrary output', () => {
-    fc.assert(
+  it('never yields a negative price from arbitrary output', async () => {
+    await fc.assert(
       fc.property(fc.oneof(fc.string(), fc.json()), text => {
         const answer = parsePriceOutput(text)
         if (answer.kind === 'price') expect(answer.price >= 0n).toBe(true)

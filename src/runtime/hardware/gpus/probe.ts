@@ -1,6 +1,6 @@
 import { readlink } from 'node:fs/promises'
 import { basename, join } from 'node:path'
-import { graphics } from 'systeminformation/lib/graphics.js'
+import { gpu as listGpus } from 'systeminformation/gpu'
 import { type Gpu, isLendable } from '../../../model/machine.ts'
 import { raceTimeout } from '../../../util/deadline.ts'
 import { amdGpus } from './amd.ts'
@@ -32,8 +32,7 @@ export async function probeGpus(): Promise<Gpu[]> {
 async function otherGpus(): Promise<Gpu[]> {
   const drivers = process.platform === 'linux' ? await renderDrivers() : undefined
   if (drivers?.size === 0) return []
-  const { controllers } = await graphics()
-  return controllers
+  return (await listGpus())
     .filter(({ model, vendor }) => model !== '' && !/nvidia/i.test(`${vendor} ${model}`))
     .flatMap(({ model, vram, busAddress = '', driverVersion }) => {
       const driver =

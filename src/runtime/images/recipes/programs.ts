@@ -20,7 +20,7 @@ interface ToolResult {
 const MAX_OUTPUT_CHARS = 16 * 1024 * 1024
 const TAIL_LINES = 12
 
-/** Since Node 22, npm loads code from /tmp/node-compile-cache, which another user could poison. */
+/** npm loads code from /tmp/node-compile-cache, which another user could poison. */
 export const WITHOUT_COMPILE_CACHE = { NODE_DISABLE_COMPILE_CACHE: '1' }
 
 /**

@@ -1,6 +1,6 @@
 import { readFile } from 'node:fs/promises'
 import { Readable } from 'node:stream'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { type BlockOptions, splitStream } from '../../../../src/commands/client/template/blocks.ts'
 import { folder } from '../../../support/folder.ts'
@@ -21,7 +21,7 @@ it('loses no byte and splits no record', async () => {
     { requiredKeys: [] }
   )
   await fc.assert(
-    fc.asyncProperty(fc.array(length), options, async (lengths, given) => {
+    fc.property(fc.array(length), options, async (lengths, given) => {
       const text = lengths.map(count => `>${'x'.repeat(count)}\nx>\n`).join('')
       for (const record of [{ recend: '\n', recstart: '>' }, { linesPerRecord: 2 }]) {
         const blocks = await split(text, { ...given, ...record })

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { folder } from '../../../support/folder.ts'
 import { FULL, TEST_SEED } from '../../../support/full.ts'
@@ -29,7 +29,7 @@ const shape = fc.record({
   channels: fc.constantFrom(1, 2),
   every: fc.constantFrom(0.7, 1, 1.5)
 })
-const shapes = fc.sample(shape, { seed: TEST_SEED, numRuns: FORMATS.length })
+const shapes = await fc.sample(shape, { seed: TEST_SEED, numRuns: FORMATS.length })
 
 it.each(FORMATS.map((format, i) => [format, shapes[i]!] as const))(
   '%s keeps every sample: %j',

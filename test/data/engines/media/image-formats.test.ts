@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import sharp from 'sharp'
 import { expect, it } from 'vitest'
 import { folder } from '../../../support/folder.ts'
@@ -44,8 +44,8 @@ const FORMATS = [
 ]
 
 it('keeps samples, pages, resolution and tags of every pixel format', async () => {
-  const layouts = fc.sample(layout, { seed: TEST_SEED, numRuns: FORMATS.length })
-  const [grid] = fc.sample(fc.record({ size: fc.integer({ min: 24, max: 40 }), overlap: fc.nat(16) }), {
+  const layouts = await fc.sample(layout, { seed: TEST_SEED, numRuns: FORMATS.length })
+  const [grid] = await fc.sample(fc.record({ size: fc.integer({ min: 24, max: 40 }), overlap: fc.nat(16) }), {
     seed: TEST_SEED
   })
   const specs = Object.fromEntries(

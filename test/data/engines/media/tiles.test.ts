@@ -1,5 +1,5 @@
 import { join } from 'node:path'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import sharp from 'sharp'
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { checkProgram } from '../../../../src/coordinator/io/run-engine.ts'
@@ -29,7 +29,7 @@ const pixels = async (file: Uint8Array): Promise<Buffer> => await sharp(file).re
 it('images of any size round-trip through tiles and mosaic', async () => {
   const side = fc.integer({ min: 1, max: 300 })
   await fc.assert(
-    fc.asyncProperty(
+    fc.property(
       side,
       side,
       fc.integer({ min: 16, max: 128 }),

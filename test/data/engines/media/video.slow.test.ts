@@ -1,6 +1,6 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { probeVideo } from '../../../../src/data/engines/programs/media/ffmpeg.ts'
 import { indexedPackets } from '../../../../src/data/engines/programs/media/mp4-index.ts'
@@ -72,7 +72,7 @@ const shape = fc.record({
   gop: fc.integer({ min: 10, max: 30 }),
   every: fc.constantFrom(1, 1.3, 1.5)
 })
-const shapes = fc.sample(shape, { seed: TEST_SEED })
+const shapes = await fc.sample(shape, { seed: TEST_SEED })
 const cases = Object.keys(FILMS).map((name, i) => [name, shapes[i]!] as const)
 
 it.each(FULL ? cases : cases.slice(0, 5))('%s keeps frames, times and tracks: %j', async (name, given) => {

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { seeded } from '../saved-forms.ts'
 import { sourceOf, texts, warnings } from '../support.ts'
@@ -22,7 +22,7 @@ it.each(['fasta', 'fastq'] as const)('cuts %s between records', async format => 
     size: fc.integer({ min: 1, max: 400 })
   })
   await fc.assert(
-    fc.asyncProperty(input, async ({ lengths, width, ending, piece, size }) => {
+    fc.property(input, async ({ lengths, width, ending, piece, size }) => {
       const records = lengths.map((bases, id) => WRITERS[format](id, bases, width).replaceAll('\n', ending))
       const source = sourceOf({ [`a.${format}`]: records.join('') }, piece)
       const expected = ['']

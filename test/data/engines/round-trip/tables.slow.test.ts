@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import Papa from 'papaparse'
 import { describe, expect, it } from 'vitest'
 import { FULL, TEST_SEED } from '../../../support/full.ts'
@@ -16,9 +16,9 @@ const run = fc.record({
   note: fc.string({ unit: fc.constantFrom('a', '😀', ',', '"', '\n', '\r\n', ' ', '007', 'NULL', '#'), maxLength: 4 })
 })
 
-function table(seed: number): string[][] {
+async function table(seed: number): Promise<string[][]> {
   const rows: string[][] = []
-  for (const { group, length, note } of fc.sample(run, { seed, numRuns: 200 }))
+  for (const { group, length, note } of await fc.sample(run, { seed, numRuns: 200 }))
     for (let i = 0; i < length && rows.length < ROWS; i++)
       rows.push([String(rows.length), String(group), `2026-${String(group + 1).padStart(2, '0')}-15`, note])
   return rows
@@ -58,9 +58,9 @@ const cases = (['csv', 'jsonl'] as const).flatMap(format =>
   Array.from({ length: FULL ? 10 : 1 }, (_, i) => [format, TEST_SEED + i] as const)
 )
 
-describe.each(cases)('%s with the seed %i', (format, seed) => {
+describe.each(cases)('%s with the seed %i', async (format, seed) => {
   const { read, write } = FORMATS[format]
-  const rows = table(seed)
+  const rows = await table(seed)
   const files = { [`a.${format}`]: write(rows) }
 
   it.each(CUTS)('keeps its order in %s %j, and comes back from every assembler', async (name, params, rankOf) => {

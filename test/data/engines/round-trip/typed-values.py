@@ -1,6 +1,7 @@
 """Writes tables whose values have types into the directory that is the only argument."""
 
 import datetime
+import decimal
 import math
 import os
 import sys
@@ -26,4 +27,5 @@ for name, rows in SHEETS.items():
 
 special = {"id": 1, "x": math.nan, "list": [-math.inf, 1.5], "text": 'NaN "NaN"', "took": datetime.timedelta(hours=1)}
 pq.write_table(pa.Table.from_pylist([special]), "special.parquet")
-pq.write_table(pa.table({"id": [2, 1]}), "split.parquet", use_dictionary=False, use_byte_stream_split=True)
+split = pa.table({"id": [2, 1], "price": [decimal.Decimal("2.5"), decimal.Decimal("1.5")]})
+pq.write_table(split, "split.parquet", use_dictionary=False, use_byte_stream_split=True)

@@ -79,5 +79,7 @@ it('recommends a conversion that works for a Parquet encoding that it lacks', as
     join(dir, 'split.parquet'),
     join(dir, 'new.parquet')
   )
-  expect((await runTables('sorted', files('new.parquet'), { by: 'id', output: 'a.csv' })).texts).toEqual(['id\n1\n2\n'])
+  expect((await runTables('sorted', files('new.parquet'), { by: 'id', output: 'a.csv' })).texts).toEqual([
+    'id,price\n1,1.5\n2,2.5\n'
+  ])
 })
