@@ -7,8 +7,8 @@ import { PeerFault } from './peer-faults.ts'
 const LENGTH_PREFIX_BYTES = 5
 
 /**
- * Pauses or resumes a stream in a microtask. resume() delivers buffered data before reopening the window, which would
- * undo a pause() made during that call.
+ * Pauses or resumes a stream in a microtask. resume() delivers buffered data at once, which would re-enter a caller
+ * that is handling a message.
  * @param isPaused evaluated in the microtask
  * @param onGone called if the connection has closed before the stream noticed
  */
@@ -247,8 +247,8 @@ export function framed(message: Uint8Array, payload?: Uint8Array): Uint8ArrayLis
 }
 
 /**
- * Resolves when a stream takes data again. `stream.onDrain` cannot be used: after its first use it resolves at once,
- * and unsent data piles up without bound.
+ * Resolves when a stream takes data again. `stream.onDrain` resolves even if flushing the queue causes backpressure
+ * again, so unsent data would pile up without bound.
  */
 export async function drained(stream: Stream, signal?: AbortSignal): Promise<void> {
   signal?.throwIfAborted()

@@ -1,5 +1,6 @@
 import { noise } from '@chainsafe/libp2p-noise'
-import type { PrivateKey } from '@libp2p/interface'
+import { ConnectionFailedError, type PrivateKey } from '@libp2p/interface'
+import { webSockets } from '@libp2p/websockets'
 import { createLibp2p } from 'libp2p'
 import { delay } from '#timers'
 import manifest from '../../package.json' with { type: 'json' }
@@ -12,10 +13,10 @@ import { ConnectedPeers } from '../network/connected-peers.ts'
 import { Backlogs, UNTRUSTED_MESSAGE_RATE } from '../network/control/session.ts'
 import { ControlStreams } from '../network/control/streams.ts'
 import { boundedMuxer } from '../network/libp2p/muxer.ts'
-import { browserWebSockets, webSocketAddress } from '../network/libp2p/websocket-dialer.ts'
 import { HostRates } from '../network/limits/host-rates.ts'
 import { Bans, PeerFault } from '../network/peer-faults.ts'
 import { Pings } from '../network/pings.ts'
+import { webSocketAddress } from '../network/web/websocket-address.ts'
 import type { Transport, TransportEvents } from '../protocol/transport.ts'
 import { type Backoff, backoff } from '../util/backoff.ts'
 import { deadline } from '../util/deadline.ts'
@@ -57,7 +58,7 @@ export async function openConnection(init: ConnectionInit): Promise<LabConnectio
   const { settings, signer, events, clock, random, log } = init
   const node = await createLibp2p<{ ping: Pings }>({
     privateKey: init.privateKey,
-    transports: [browserWebSockets()],
+    transports: [webSockets()],
     connectionEncrypters: [noise()],
     streamMuxers: [boundedMuxer({}, { local: true })],
     // the default for browsers refuses private addresses and plain WebSockets
@@ -124,8 +125,9 @@ export async function openConnection(init: ConnectionInit): Promise<LabConnectio
         while (connection.status === 'open') await delay(CHECK_MS, closing.signal)
         if (Date.now() - connection.timeline.open > REDIAL.maxMs) failures = 1
       } catch (error) {
-        // a WebSocket fails with an event that gives no reason
-        dialError = error instanceof Error ? errorMessage(error) : 'it is offline, or has refused the connection'
+        // a WebSocket gives no reason for a failure
+        dialError =
+          error instanceof ConnectionFailedError ? 'it is offline, or has refused the connection' : errorMessage(error)
       }
       await delay(backoff(REDIAL, failures, random.fraction()), closing.signal)
     }

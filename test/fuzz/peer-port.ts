@@ -73,7 +73,7 @@ function firstMessages(peer: NetworkNode): readonly (readonly [string, Uint8Arra
   const self = Buffer.concat([field(1, peer.peerId.toMultihash().bytes), field(2, address)])
   const ofType = (type: number, ...fields: Uint8Array[]): Uint8Array =>
     Buffer.concat([Buffer.of(0x08, type), ...fields])
-  const key = field(2, peer.peerId.toCID().bytes)
+  const key = field(2, peer.peerId.toMultihash().bytes)
   return [
     ...[0, 1, 2, 3, 4, 5].map(type => ['/nightshift/kad/1.0.0', ofType(type, key, field(9, self))] as const),
     ...[0, 1].map(type => ['/libp2p/circuit/relay/0.2.0/hop', ofType(type, field(2, self))] as const),

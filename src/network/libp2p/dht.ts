@@ -1,4 +1,5 @@
 import {
+  type AbortOptions,
   NotFoundError,
   type Peer,
   type PeerId,
@@ -7,7 +8,15 @@ import {
   type StreamHandler
 } from '@libp2p/interface'
 import { type KadDHT, kadDHT, type KadDHTComponents, removePrivateAddressesMapper } from '@libp2p/kad-dht'
+import { pbStream } from '@libp2p/utils'
 import type { Datastore, Pair, Query } from 'interface-datastore'
+// the package does not export these files
+import {
+  Message,
+  MessageType,
+  type PeerInfo as ListedPeer
+} from '../../../node_modules/@libp2p/kad-dht/dist/src/message/dht.js'
+import { fromPbPeerInfo } from '../../../node_modules/@libp2p/kad-dht/dist/src/message/utils.js'
 import { LIMITS } from '../../model/limits.ts'
 import { DHT_PROTOCOL, isDhtParticipant } from './identify.ts'
 import { hostAt, HostRates } from '../limits/host-rates.ts'
@@ -70,29 +79,19 @@ const REQUEST_RATE = LIMITS.dhtQueryRate
  */
 const SLOW_RESPONSE = { ms: 10, max: 20 } as const
 
-interface DhtRequest {
-  readonly type?: string
-  readonly key?: Uint8Array
-  readonly record?: Uint8Array
-  readonly providers?: readonly unknown[]
-}
 interface WithAddresses {
   readonly multiaddrs: readonly unknown[]
 }
 
-interface DhtResponse {
-  readonly closer: readonly WithAddresses[]
-  readonly providers: readonly WithAddresses[]
-}
-
-type RequestHandler = (peer: PeerId, request: DhtRequest) => Promise<unknown>
+type RequestHandler = (peer: PeerId, request: Message, options?: AbortOptions) => Promise<unknown>
+type PeerEvent = 'peer' | 'provider'
 
 /** libp2p internals missing from its public types. */
 interface Internals {
   readonly rpc: { onIncomingStream: StreamHandler; handleMessage: RequestHandler }
   readonly network: {
-    _writeReadMessage: (stream: Stream, request: unknown, options: object) => Promise<DhtResponse>
-    readonly safeDispatchEvent: (name: 'peer', event: { readonly detail: PeerInfo }) => boolean
+    _writeReadMessage: (stream: Stream, request: Message, options: AbortOptions) => Promise<Message>
+    readonly safeDispatchEvent: (name: PeerEvent, event: { readonly detail: PeerInfo }) => boolean
   }
   readonly peerRouting: { getClosestPeersOffline: (...args: unknown[]) => Promise<PeerInfo[]> }
   readonly providers: {
@@ -116,19 +115,16 @@ function withBounds(dht: KadDHT, { peerStore, connectionManager }: KadDHTCompone
     if (!rate.tryTake(now)) return stream.abort(new Error('per-host DHT request rate exceeded'))
     abortAfterBytes(stream, MAX_REQUEST_BYTES)
     let isAsked = false
-    const handleMessage: RequestHandler = async (peer, request) => {
+    const handleMessage: RequestHandler = async (peer, request, options) => {
       if (isAsked) throw new PeerFault('MISBEHAVED', 'more than one DHT request on a stream')
       if ((request.key?.length ?? 0) > KEY_BYTES)
         throw new PeerFault('FRAME_TOO_LARGE', `a key for the DHT is over the limit of ${KEY_BYTES} bytes`)
-      if ((request.providers?.length ?? 0) > 1)
-        throw new PeerFault('MISBEHAVED', 'more than one provider in a DHT request')
-      // libp2p's response to a value request leaks peers' private addresses.
-      if (request.type === 'GET_VALUE' || request.record !== undefined)
+      if (request.type === MessageType.GET_VALUE || request.record !== undefined)
         throw new PeerFault('MISBEHAVED', 'this DHT keeps no values')
       isAsked = true
       const start = performance.now()
       try {
-        return await rpc.handleMessage(peer, request)
+        return await rpc.handleMessage(peer, request, options)
       } finally {
         const end = performance.now()
         rate.take(Math.min(SLOW_RESPONSE.max, Math.floor((end - start) / SLOW_RESPONSE.ms)), end)
@@ -136,7 +132,7 @@ function withBounds(dht: KadDHT, { peerStore, connectionManager }: KadDHTCompone
     }
     await serve.call(Object.create(rpc, { handleMessage: { value: handleMessage } }), stream, connection)
   }
-  const ask = network._writeReadMessage
+  // Replaced, not wrapped: the original takes no decode limits, and returns more providers than it reports in events.
   network._writeReadMessage = async (stream, request, options) => {
     abortAfterBytes(stream, MAX_RESPONSE_BYTES)
     const connection = connectionManager.getConnections().find(({ streams }) => streams.includes(stream))
@@ -147,23 +143,27 @@ function withBounds(dht: KadDHT, { peerStore, connectionManager }: KadDHTCompone
       event.stopImmediatePropagation()
       stream.abort(new Error('per-host DHT response rate exceeded'))
     })
-    let [taken, isTruncated] = [0, false]
-    // libp2p dispatches this event for each peer in a response before using it, closer peers first.
-    const dispatchPeer: typeof network.safeDispatchEvent = (name, { detail }) => {
-      if (!isCanonicalPeerId(detail.id)) throw new PeerFault('MESSAGE_INVALID', 'invalid peer id in a DHT response')
+    const messages = pbStream(stream).pb(Message)
+    await messages.write(request, options)
+    const response = await messages.read({ ...options, limits: DECODE_LIMITS })
+    let isTruncated = false
+    // Each event makes libp2p store the peer.
+    const admit = (event: PeerEvent, listed: ListedPeer): boolean => {
+      const peer = fromPbPeerInfo(listed)
+      if (!isCanonicalPeerId(peer.id)) throw new PeerFault('MESSAGE_INVALID', 'invalid peer id in a DHT response')
       isTruncated ||= !rate.tryTake(performance.now())
       if (isTruncated) return false
-      taken++
-      return network.safeDispatchEvent(name, { detail: truncateAddresses(detail, USE_LIMITS.addresses) })
+      network.safeDispatchEvent(event, { detail: truncateAddresses(peer, USE_LIMITS.addresses) })
+      return true
     }
-    const querier: unknown = Object.create(network, { safeDispatchEvent: { value: dispatchPeer } })
-    const response = await ask.call(querier, stream, request, { ...options, limits: DECODE_LIMITS })
-    const closer = response.closer.slice(0, taken)
     return {
       ...response,
-      closer: closer.slice(0, USE_LIMITS.peers).map(peer => truncateAddresses(peer, USE_LIMITS.addresses)),
+      closer: response.closer
+        .filter(peer => admit('peer', peer))
+        .slice(0, USE_LIMITS.peers)
+        .map(peer => truncateAddresses(peer, USE_LIMITS.addresses)),
       providers: response.providers
-        .slice(0, taken - closer.length)
+        .filter(peer => admit('provider', peer))
         .map(peer => truncateAddresses(peer, USE_LIMITS.ofProvider))
     }
   }
@@ -191,7 +191,7 @@ function withBounds(dht: KadDHT, { peerStore, connectionManager }: KadDHTCompone
   const list = providers.getProviders.bind(providers)
   providers.getProviders = async (...args) => {
     const known: PeerId[] = []
-    // A provider missing from the peer store would fail the whole response.
+    // A search ignores what other nodes know about a provider on this list, even if its addresses were evicted here.
     for (const peer of await list(...args)) if (await peerStore.has(peer)) known.push(peer)
     return known
   }

@@ -24,7 +24,14 @@ import { isCanonicalPeerId } from './decoder-limits.ts'
 import { boundedMuxer } from './muxer.ts'
 import type { Protector } from './protector.ts'
 import { encryption } from './negotiation-limits.ts'
-import { BoundedDatastore, limitPeerAddresses, throttleProtocolUpdates, renewAddresses } from './peer-records.ts'
+import {
+  BoundedDatastore,
+  limitPeerAddresses,
+  pinConnectedPeers,
+  recordKeyOf,
+  throttleProtocolUpdates,
+  renewAddresses
+} from './peer-records.ts'
 import { Bans } from '../peer-faults.ts'
 import { Pings } from '../pings.ts'
 import { dhtService } from './dht.ts'
@@ -37,6 +44,7 @@ import { Traffic } from './traffic.ts'
 import { fallBackToProxy } from './proxy-fallback.ts'
 import type { WebHandler } from '../web/web-handler.ts'
 
+/** Must exceed `maxConnections`, since the records of connected peers are not evicted. */
 const MAX_PEER_RECORDS = 4096
 const REJECT_DELAY_MS = 100
 /** Inbound connections per host. Each costs milliseconds before the peer is identified. */
@@ -131,14 +139,12 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
   // The relay's claim of the peer id is unverified, but a false one gains only a second rate bucket.
   const relayedHost = (address: Multiaddr): string =>
     `${init.isAllowlisted?.(peerOf(address) ?? '') === true ? 'named ' : ''}${hostAt(address)}`
+  // Backs the peer store, which also retains disconnected untrusted peers.
+  const datastore = new BoundedDatastore(MAX_PEER_RECORDS, recordKeyOf(peerIdFromPrivateKey(init.privateKey)))
   const node: NetworkNode = await createLibp2p<NodeServices>({
     start: false,
     privateKey: init.privateKey,
-    // Backs the peer store, which also retains disconnected untrusted peers.
-    datastore: new BoundedDatastore(
-      MAX_PEER_RECORDS,
-      `/peers/${peerIdFromPrivateKey(init.privateKey).toCID().toString()}`
-    ),
+    datastore,
     metrics: () => init.traffic.metrics(),
     addresses: {
       listen: [...init.listen],
@@ -185,6 +191,7 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
   limitPeerAddresses(node.peerStore)
   throttleProtocolUpdates(node.peerStore, node.peerId)
   renewAddresses(node)
+  pinConnectedPeers(node, datastore)
   const { components } = node as NetworkNode & WithComponents
   isolateConfiguredDials(components, init.hasConfiguredRoute)
   if (publicRelays !== undefined) confinePublicRelays(components.registrar)

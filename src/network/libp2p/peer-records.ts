@@ -35,9 +35,8 @@ export function limitPeerAddresses(store: PeerStore): void {
 const PROTOCOL_UPDATE_INTERVAL_MS = 60_000
 
 /**
- * libp2p rewrites the whole peer record to note each new stream's protocol, which an attacker can make far more
- * expensive than the stream is charged. Identify reports protocols anyway, so an occasional write suffices to keep the
- * record.
+ * libp2p rewrites the whole peer record for each new stream until it has noted that protocol for the connection, which
+ * an attacker can make far more expensive than the streams are charged. Identify reports protocols anyway.
  */
 export function throttleProtocolUpdates(store: PeerStore, self: PeerId): void {
   // Each connection has its own PeerId object.
@@ -104,6 +103,16 @@ function isStorable(address: Multiaddr): boolean {
   return DIALABLE.test(address.toString()) && !address.getComponents().some(({ value = '' }) => value.includes('/'))
 }
 
+export function recordKeyOf(peer: PeerId): string {
+  return `/peers/${peer.toCID().toString()}`
+}
+
+/** Exempts connected peers from eviction. libp2p rarely rewrites their records, so they would be the first to go. */
+export function pinConnectedPeers(node: Libp2p, { pinned }: BoundedDatastore): void {
+  node.addEventListener('peer:connect', ({ detail }) => pinned.add(recordKeyOf(detail)))
+  node.addEventListener('peer:disconnect', ({ detail }) => pinned.delete(recordKeyOf(detail)))
+}
+
 class RecordTooLong extends Error {}
 
 /** Maximum size of an untrusted record. */
@@ -111,6 +120,8 @@ const RECORD_BYTES = 16 * 1024
 
 /** An in-memory store that evicts the least recently written record. */
 export class BoundedDatastore extends MemoryDatastore {
+  /** keys that count towards the maximum but are not evicted; there must be fewer than that */
+  readonly pinned = new Set<string>()
   readonly #max: number
   readonly #own: string | undefined
   readonly #order = new Map<string, Key>()
@@ -131,7 +142,7 @@ export class BoundedDatastore extends MemoryDatastore {
     const capacity = this.#max + (this.#order.has(this.#own ?? '') ? 1 : 0)
     for (const [text, oldest] of this.#order) {
       if (this.#order.size <= capacity) break
-      if (text !== this.#own) void this.delete(oldest)
+      if (text !== this.#own && !this.pinned.has(text)) void this.delete(oldest)
     }
     return super.put(...args)
   }

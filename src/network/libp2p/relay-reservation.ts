@@ -38,8 +38,7 @@ export class RelayReservationListener extends TypedEventEmitter<ListenerEvents> 
     this.held?.connection.removeEventListener('close', this.#end)
     this.held = undefined
     this.#addresses = []
-    // Deferred, or libp2p would skip a listener while iterating to close them.
-    queueMicrotask(() => this.safeDispatchEvent('close'))
+    this.safeDispatchEvent('close')
   }
 
   constructor(connections: Pick<ConnectionManager, 'openConnection'>, onNotRenewed: OnNotRenewed) {

@@ -10,8 +10,8 @@ const MIN_VECTORED_BYTES = 16 * 1024
 const MAX_WRITE_BYTES = 4 * (2 + 65_535)
 
 /**
- * Writes up to four packets with one system call. libp2p writes each length, frame header, payload and tag separately,
- * waking the peer each time.
+ * Writes up to four packets with one system call. libp2p flushes whenever the socket's high-water mark is reached,
+ * which is about once per packet, waking the peer each time.
  */
 export function writeWholePackets(connection: MessageStream, socket: Socket): void {
   // A libp2p internal missing from its public types.

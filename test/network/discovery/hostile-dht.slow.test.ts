@@ -5,7 +5,7 @@ import type { KadDHT } from '@libp2p/kad-dht'
 import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { PeerRecord, RecordEnvelope } from '@libp2p/peer-record'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
-import { CID } from 'multiformats/cid'
+import type { CID } from 'multiformats/cid'
 import * as varint from 'uint8-varint'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { DialPolicy } from '../../../src/network/limits/dial-policy.ts'
@@ -77,14 +77,14 @@ describe('the DHT under attack', () => {
       'thousands of addresses',
       (peer: RawPeer) => {
         const addresses = Array.from({ length: 10_000 }, (_, i) => multiaddr(`/ip4/192.0.2.1/tcp/${i + 1}`))
-        return [question(ADD_PROVIDER, peer.node.peerId.toCID().bytes, provider(peer, addresses))]
+        return [question(ADD_PROVIDER, peer.node.peerId.toMultihash().bytes, provider(peer, addresses))]
       }
     ],
     [
       'an oversized key',
       (peer: RawPeer) => {
-        const [CID_OF_TEXT, LENGTH] = [Uint8Array.of(1, 0x55, 0), 4096]
-        const key = Buffer.concat([CID_OF_TEXT, varint.encode(LENGTH), Buffer.alloc(LENGTH)])
+        const [IDENTITY_HASH, LENGTH] = [Uint8Array.of(0), 4096]
+        const key = Buffer.concat([IDENTITY_HASH, varint.encode(LENGTH), Buffer.alloc(LENGTH)])
         return [question(ADD_PROVIDER, key, provider(peer, peer.node.getMultiaddrs()))]
       }
     ],
@@ -92,14 +92,14 @@ describe('the DHT under attack', () => {
       'one provider hundreds of times',
       (peer: RawPeer) => {
         const said = field(9, Buffer.concat(provider(peer, peer.node.getMultiaddrs())))
-        const about = [Uint8Array.of(0x08, ADD_PROVIDER), ...field(2, peer.node.peerId.toCID().bytes)]
+        const about = [Uint8Array.of(0x08, ADD_PROVIDER), ...field(2, peer.node.peerId.toMultihash().bytes)]
         return [framed(Buffer.concat([...about, ...Array.from({ length: 300 }, () => said).flat()])).subarray()]
       }
     ],
-    ['a value query', ({ node }: RawPeer) => [question(GET_VALUE, node.peerId.toCID().bytes)]],
+    ['a value query', ({ node }: RawPeer) => [question(GET_VALUE, node.peerId.toMultihash().bytes)]],
     [
       'many concurrent queries',
-      ({ node }: RawPeer) => Array.from({ length: 9 }, () => question(GET_PROVIDERS, node.peerId.toCID().bytes))
+      ({ node }: RawPeer) => Array.from({ length: 9 }, () => question(GET_PROVIDERS, node.peerId.toMultihash().bytes))
     ]
   ])('resets a stream that sends %s', async (_, ask) => {
     const [server, peer] = [await dhtServer(), await rawPeer()]
@@ -122,10 +122,13 @@ describe('the DHT under attack', () => {
     expect(await isListed(listed)).toBe(true)
   })
 
-  it('rejects a response with thousands of peers', async () => {
+  it.each([
+    ['closer peers', 8],
+    ['providers', 9]
+  ])('rejects a response with more than 64 %s', async (_, list) => {
     const [node, peer] = [await dhtServer(), await rawPeer()]
     const answer = async (count: number): Promise<string | undefined> => {
-      const named = field(8, Buffer.concat(provider(peer, peer.node.getMultiaddrs())))
+      const named = field(list, Buffer.concat(provider(peer, peer.node.getMultiaddrs())))
       const peers = Array.from({ length: count }, () => named).flat()
       await peer.node.handle('/nightshift/kad/1.0.0', stream => {
         stream.send(framed(Buffer.concat([Uint8Array.of(0x08, FIND_NODE), ...peers])))
@@ -138,7 +141,11 @@ describe('the DHT under attack', () => {
       return last
     }
     await node.node.dial(peer.node.getMultiaddrs())
-    expect([await answer(10), await answer(2000)]).toEqual(['PEER_RESPONSE', 'QUERY_ERROR'])
+    expect([await answer(64), await answer(65), await answer(2000)]).toEqual([
+      'PEER_RESPONSE',
+      'QUERY_ERROR',
+      'QUERY_ERROR'
+    ])
   })
 
   it('rate-limits storing peers from responses', async () => {
@@ -150,7 +157,7 @@ describe('the DHT under attack', () => {
     await node.dial(peer.node.getMultiaddrs())
     const { network } = node.services.dht as unknown as { network: DhtClient & EventTarget }
     let stored = 0
-    network.addEventListener('peer', () => stored++)
+    for (const event of ['peer', 'provider']) network.addEventListener(event, () => stored++)
     const question = { type: 'FIND_NODE', key: peer.node.peerId.toMultihash().bytes, closer: [], providers: [] }
     const providers: number[] = []
     for (let i = 0; i < 5; i++)
@@ -330,7 +337,7 @@ describe('the DHT under attack', () => {
       return Promise.resolve([])
     })
     const ask = async (): Promise<void> => {
-      const stream = await askDht({ ...peer, node }, peer, question(GET_PROVIDERS, node.peerId.toCID().bytes))
+      const stream = await askDht({ ...peer, node }, peer, question(GET_PROVIDERS, node.peerId.toMultihash().bytes))
       await new StreamReader(stream).readMessage(65_536, deadline(5000))
       stream.abort(new Error('asked'))
     }
@@ -375,7 +382,7 @@ describe('the DHT under attack', () => {
   it('still lists providers after the record of one was evicted', async () => {
     const [server, gone, here] = [await dhtServer(), await rawPeer(), await rawPeer()]
     // The response echoes the key.
-    const key = server.node.peerId.toCID().bytes
+    const key = server.node.peerId.toMultihash().bytes
     for (const peer of [here, gone]) {
       await askDht(server, peer, question(ADD_PROVIDER, key, provider(peer, peer.node.getMultiaddrs())))
       await vi.waitFor(async () => {
@@ -398,7 +405,7 @@ describe('the DHT under attack', () => {
 
   it('still returns an honest provider during a Sybil attack', async () => {
     const [server, honest] = [await dhtServer(), await rawPeer()]
-    const key = server.node.peerId.toCID().bytes
+    const key = server.node.peerId.toMultihash().bytes
     await askDht(server, honest, question(ADD_PROVIDER, key, provider(honest, honest.node.getMultiaddrs())))
     const names = async (): Promise<boolean> =>
       await responseLists(await askDht(server, honest, question(GET_PROVIDERS, key)), honest)
@@ -409,7 +416,7 @@ describe('the DHT under attack', () => {
     for (let i = 0; i < 40; i++) {
       const other = peerIdFromPrivateKey(await generateKeyPair('Ed25519'))
       await server.node.peerStore.merge(other, { multiaddrs: [multiaddr(`/ip4/192.0.2.1/tcp/${i + 1}`)] })
-      await providers.addProvider(CID.decode(key), other)
+      await providers.addProvider(server.node.peerId.toCID(), other)
     }
     await vi.waitFor(async () => {
       expect(await names()).toBe(true)

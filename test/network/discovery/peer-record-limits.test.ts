@@ -1,6 +1,7 @@
 import { RELAY_V2_HOP_CODEC } from '@libp2p/circuit-relay-v2'
 import type { Connection } from '@libp2p/interface'
 import type { Registrar } from '@libp2p/interface-internal'
+import { type Datastore, Key } from 'interface-datastore'
 import { describe, expect, it, vi } from 'vitest'
 import { framed } from '../../../src/network/stream-io.ts'
 import { until } from '../support/nodes.ts'
@@ -36,6 +37,19 @@ describe('the record of an untrusted peer', () => {
     const merge = vi.spyOn(store, 'merge')
     for (let i = 0; i < 5; i++) await stranger.node.services.ping.ping(connection.remotePeer)
     expect(merge).not.toHaveBeenCalled()
+  })
+
+  it('is not evicted until the peer disconnects', async () => {
+    const { a, stranger } = await pushProtocols(['/plain/1.0.0'])
+    const { datastore } = (a.node as unknown as { components: { datastore: Datastore } }).components
+    const survivesFlood = async (): Promise<boolean> => {
+      for (let i = 0; i < 5000; i++) await datastore.put(new Key(`/other/${i}`), new Uint8Array())
+      return await a.node.peerStore.has(stranger.node.peerId)
+    }
+    expect(await survivesFlood()).toBe(true)
+    await stranger.node.stop()
+    await until(() => a.node.getConnections().length === 0)
+    expect(await survivesFlood()).toBe(false)
   })
 
   it('leaks no relay discovery entry when the hop protocol is past the protocol limit', async () => {

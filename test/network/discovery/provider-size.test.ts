@@ -36,7 +36,7 @@ it('keeps a DHT response within the size limit when providers have long addresse
   for (const address of server.getMultiaddrs()) policy.allow(address)
   await worker.dial(server.getMultiaddrs())
   const { network } = worker.services.dht as unknown as Internals
-  const question = { type: 'GET_PROVIDERS', key: key.bytes }
+  const question = { type: 'GET_PROVIDERS', key: key.multihash.bytes }
   const found: PeerInfo[] = []
   for await (const { providers = [] } of network.sendRequest(server.peerId, question, {})) found.push(...providers)
   expect(found.flatMap(({ multiaddrs }) => multiaddrs.map(String))).toContain(honest)
