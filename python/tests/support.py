@@ -36,6 +36,19 @@ class Machine:
         until(lambda: not is_running(pid))
 
 
+@dataclass
+class FileEvent:
+    """Like `threading.Event`, between a test and its calls."""
+
+    path: Path
+
+    def set(self) -> None:
+        self.path.touch()
+
+    def wait(self) -> None:
+        wait_for(self.path)
+
+
 def until(condition: Callable[[], object]) -> None:
     deadline = time.monotonic() + HANG_S
     while not condition():

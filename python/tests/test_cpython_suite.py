@@ -1,12 +1,14 @@
-"""CPython's tests for every executor, from the installed `test` package (Debian: libpython3.11-testsuite)."""
+"""CPython's tests for every executor, which scripts/cpython-tests fetches."""
 
+import itertools
 import unittest
 from collections.abc import Iterator
 from importlib import import_module
+from pathlib import Path
 from typing import Any
 
 import pytest
-from support import Machine, until
+from support import FileEvent, Machine, until
 
 import nightshift
 
@@ -45,9 +47,7 @@ class StartsFirstCall(nightshift.Executor):
 
 
 def module_of(name: str) -> Any:
-    suite = import_module("test.test_concurrent_futures")
-    # It became a package in 3.11.6.
-    return import_module(f"{suite.__name__}.{name}") if hasattr(suite, "__path__") else suite
+    return import_module(f"test_concurrent_futures.{name}")
 
 
 def cases() -> Iterator[Any]:
@@ -57,12 +57,15 @@ def cases() -> Iterator[Any]:
 
 
 @pytest.mark.parametrize(("mixin", "name"), list(cases()))
-def test_cpython(cluster: Machine, monkeypatch: pytest.MonkeyPatch, mixin: str, name: str) -> None:
+def test_cpython(cluster: Machine, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, mixin: str, name: str) -> None:
     def run_python(flag: str, code: str) -> Any:
         code = code.replace("from concurrent.futures import Executor", "from nightshift import Executor")
+        code = code.replace("from test.test_concurrent_futures.", "from test_concurrent_futures.")
         return import_module("test.support.script_helper").assert_python_ok(flag, code)
 
     monkeypatch.setattr(module_of("test_shutdown"), "assert_python_ok", run_python)
     bases = getattr(module_of(MODULE_BY_MIXIN[mixin]), mixin), module_of("util").ExecutorMixin, unittest.TestCase
     executor = StartsFirstCall if name == "test_cancel_futures" else nightshift.Executor
-    type(mixin, bases, {"executor_type": executor, "worker_count": 3})(name).debug()
+    events = (FileEvent(tmp_path / str(number)) for number in itertools.count())
+    attributes = {"executor_type": executor, "worker_count": 3, "create_event": lambda _: next(events)}
+    type(mixin, bases, attributes)(name).debug()

@@ -48,13 +48,15 @@ def test_arrays_of_any_layout_make_the_round_trip(pool: Executor) -> None:
 
     base = numpy.arange(200_000).reshape(400, 500)
     arrays = [base, base.T, base[::-1, ::2], base.astype("datetime64[s]"), base[:0]]
-    for array, result in zip(arrays, pool.map(lambda array: array.__iadd__(1), arrays), strict=True):
-        assert numpy.array_equal(result, array + 1)
+    steps = [numpy.timedelta64(1, "s") if array.dtype.kind == "M" else 1 for array in arrays]
+    results = pool.map(lambda array, step: array.__iadd__(step), arrays, steps)
+    for array, step, result in zip(arrays, steps, results, strict=True):
+        assert numpy.array_equal(result, array + step)
 
 
 def test_many_distinct_arguments_of_medium_size(pool: Executor) -> None:
     pages = [bytes([number]) * 30_000 for number in range(100)]
-    assert list(pool.map(max, pages, pages[::-1])) == list(map(max, pages, pages[::-1]))
+    assert list(pool.map(max, pages, pages[::-1])) == list(map(max, pages, pages[::-1], strict=True))
     assert pool.submit(lambda *parts: parts, *pages).result() == tuple(pages)
 
 

@@ -2,7 +2,7 @@
 
 A program prints the same as with fork or with spawn, and gets no warning. One that starts with "# Names X." may
 differ, but must then get a warning or an error that contains X. With "# Carries over X.", it gets the notice that calls
-share X. "# Needs Python 3.N." skips it on earlier versions; `scripts/test-python --python newest` runs them all.
+share X.
 """
 
 import os
@@ -41,8 +41,6 @@ def cases() -> list[object]:
 @pytest.mark.parametrize(("program", "placement"), cases())
 def test_as_in_a_process_pool(request: pytest.FixtureRequest, program: Path, placement: str, tmp_path: Path) -> None:
     text = program.read_text()
-    if (needed := re.search(r"# Needs Python 3\.(\d+)", text)) and sys.version_info.minor < int(needed[1]):
-        pytest.skip(needed[0])
     request.getfixturevalue("desktop" if placement == "remote" else "cluster")
     expected = run(program, "fork", tmp_path)
     assert expected.returncode == 0, expected.stderr

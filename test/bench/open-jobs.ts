@@ -9,6 +9,7 @@ import type { ResultPage } from '../../src/model/open-job.ts'
 import { findCoordinator } from '../../src/sdk/client/connect.ts'
 import { endOf } from '../support/command.ts'
 import { type StartedNode, startNode } from '../support/nodes.ts'
+import { installRequirements } from '../support/python.ts'
 import { UserMachines } from '../support/user-machines.ts'
 import { VolunteerPool } from '../support/volunteers.ts'
 import { compileWat, NOOP, pushWasm } from '../support/wasm.ts'
@@ -63,8 +64,7 @@ async function busySlots(pool: VolunteerPool): Promise<Measurement> {
   const trials = Math.ceil(10 * SCALE) * slots
   await cp(join(ROOT, 'examples/tuning/lab'), machines.path('lab'), { recursive: true })
   await cp(join(ROOT, 'test/bench/tuning-rounds.py'), machines.path('lab/rounds.py'))
-  const requirements = ['-r', machines.path('lab/requirements.txt'), '--target', machines.path('packages')]
-  await run('/usr/bin/python3', ['-m', 'pip', 'install', '--quiet', ...requirements])
+  await installRequirements(machines.path('lab/requirements.txt'), machines.path('packages'))
   // a trial's width is 3 to 30, so it takes 5 to 50 s. The best width is 12
   await pool.writeApp(
     'nap',
@@ -75,7 +75,7 @@ async function busySlots(pool: VolunteerPool): Promise<Measurement> {
   /** From the first task until the script has asked for its last trial. */
   const busyShare = async (script: string, out: string, options: string): Promise<number> => {
     const env = 'NIGHTSHIFT_TRUSTED_FOLDERS=$PWD PYTHONPATH=packages:../program/python/src'
-    const child = machines.start(`${env} exec python3 -B lab/${script} ./nap ${out} ${options}`)
+    const child = machines.start(`${env} exec ${machines.python} -B lab/${script} ./nap ${out} ${options}`)
     const ended = endOf(child)
     const samples: number[] = []
     for (let asked = 0; asked < trials && child.exitCode === null; await delay(200)) {

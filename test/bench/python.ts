@@ -3,14 +3,17 @@ import { execFileSync, spawnSync } from 'node:child_process'
 import { cp, readFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import buildWhenChanged from '../support/build.ts'
+import { pythonPath } from '../support/python.ts'
 import { UserMachines } from '../support/user-machines.ts'
 import { type Measurement, printMeasurements } from './measurement.ts'
 import { prepareOfflineRay } from './offline-ray.ts'
 
 /** An unprivileged user must be able to run it. */
-const PYTHON = process.env['NIGHTSHIFT_BENCH_PYTHON'] ?? '/usr/bin/python3'
+const PYTHON = process.env['NIGHTSHIFT_BENCH_PYTHON'] ?? pythonPath()
+/** Ray has no build for the Python that the executor needs. */
+const RAY_PYTHON = process.env['NIGHTSHIFT_BENCH_RAY_PYTHON'] ?? PYTHON
 const WITH_PYTHON = `PATH=${dirname(PYTHON)}:$PATH`
-const PACKAGES = ['cloudpickle', 'urllib3', 'ray', 'distributed', 'sklearn']
+const PACKAGES = ['cloudpickle', 'urllib3', 'distributed', 'sklearn']
 const FIND_PACKAGES = 'import sys, importlib.util as util; assert all(map(util.find_spec, sys.argv[1:]))'
 const PARTS = { calls, state, search, memory, machines: secondMachine }
 
@@ -22,7 +25,12 @@ type Figures = Record<'perSecond' | 'roundTripMs' | 'seconds' | 'warmSeconds' | 
 /** Compares the Python executor with Ray, Dask and joblib, without root and with the nodes up. */
 export async function benchPython(wanted: readonly string[]): Promise<void> {
   if (spawnSync(PYTHON, ['-c', FIND_PACKAGES, ...PACKAGES]).status !== 0)
-    return console.log(`Python: not measured; set NIGHTSHIFT_BENCH_PYTHON to a Python with ${PACKAGES.join(', ')}`)
+    return console.log(`Python: not measured; set NIGHTSHIFT_BENCH_PYTHON to Python 3.15 with ${PACKAGES.join(', ')}`)
+  if (
+    (wanted.length === 0 || wanted.includes('calls')) &&
+    spawnSync(RAY_PYTHON, ['-c', FIND_PACKAGES, 'ray']).status !== 0
+  )
+    return console.log('Python: not measured; set NIGHTSHIFT_BENCH_RAY_PYTHON to a Python with ray')
   buildWhenChanged()
   const machines = await UserMachines.make()
   // the nodes are daemons, which a signal to this process does not reach
@@ -48,7 +56,7 @@ export async function benchPython(wanted: readonly string[]): Promise<void> {
 
 async function measure(machines: UserMachines, args: string, prefix = ''): Promise<Figures> {
   const offline = await prepareOfflineRay(machines.path('.'))
-  const script = `${offline.join(' ')} ${prefix} ${PYTHON} bench.py ${args}`
+  const script = `${offline.join(' ')} ${prefix} ${args === 'calls ray' ? RAY_PYTHON : PYTHON} bench.py ${args}`
   const { code, stdout, stderr } = await machines.run(script, { cwd: 'work' })
   if (code !== 0) throw new Error(`${args} failed: ${stderr}`)
   const figures = JSON.parse(stdout.trim().split('\n').at(-1) ?? '') as Figures

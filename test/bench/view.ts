@@ -19,7 +19,7 @@ export async function benchView(wanted: readonly string[]): Promise<void> {
   // the nodes are daemons, which a signal to this process does not reach
   for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => void machines.kill())
   try {
-    await machines.output('python3 -m venv --without-pip venv')
+    await machines.output(`${machines.python} -m venv --without-pip venv`)
     const site = (await machines.output('echo ~/venv/lib/*/site-packages')).trim()
     execFileSync('sh', ['-c', `cp -a ${TOOLS}/lib/*/site-packages/. python/src/nightshift "$0"`, site])
     execFileSync('chown', ['-R', `--reference=${machines.path()}`, site])

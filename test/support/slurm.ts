@@ -6,6 +6,7 @@ import { chmod, chown, mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/p
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { type Ended, endOf, until } from './command.ts'
+import { pythonPath } from './python.ts'
 
 const REPOSITORY = fileURLToPath(new URL('../..', import.meta.url))
 /** Slurm refuses the jobs of nobody. */
@@ -90,6 +91,11 @@ export class SlurmCluster {
       throw error
     })
     return cluster
+  }
+
+  /** The interpreter for the Python package, as the nodes see it. */
+  get python(): string {
+    return pythonPath(join(this.#dir, 'program files'))
   }
 
   /** Starts a bash script on the login node, in the user's home directory. */

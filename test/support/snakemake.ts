@@ -8,11 +8,11 @@ PATH=~/venv/bin:$PATH`
 export async function installSnakemake(machines: UserMachines): Promise<void> {
   await machines.output(`${WITH_SNAKEMAKE}
     packages=$(realpath "$checkout/node_modules/.cache/nightshift/snakemake")
-    /usr/bin/python3 -m venv --without-pip venv
+    ${machines.python} -m venv --without-pip venv
     echo "$packages" >"$(echo venv/lib/*/site-packages)/snakemake.pth"
     sed "1c #!$HOME/venv/bin/python" "$packages/bin/snakemake" >venv/bin/snakemake
     chmod +x venv/bin/snakemake
-    /usr/bin/python3 -m pip --python venv/bin/python install --quiet --disable-pip-version-check --no-index \\
+    ${machines.python} -m pip --python venv/bin/python install --quiet --disable-pip-version-check --no-index \\
       --no-build-isolation "$checkout/python[snakemake]"`)
 }
 

@@ -2,11 +2,12 @@ import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { chmod, chown, mkdir, mkdtemp, readdir, readFile, rm, symlink } from 'node:fs/promises'
 import { homedir } from 'node:os'
-import { basename, join } from 'node:path'
+import { basename, dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { type Ended, endOf, until } from './command.ts'
 import { delegateCgroups, type DelegatedCgroups } from './delegated-cgroups.ts'
 import { Internet } from './netns.ts'
+import { hasPython, pythonPath } from './python.ts'
 
 const REPOSITORY = fileURLToPath(new URL('../..', import.meta.url))
 const NOBODY = 65_534
@@ -41,7 +42,7 @@ interface ShellOptions {
 }
 
 /** Arguments of bubblewrap. */
-function bareSystem(): string[] {
+function bareSystem(python: string | undefined): string[] {
   const hidden = [
     '/usr/bin',
     '/usr/lib/python3',
@@ -50,7 +51,9 @@ function bareSystem(): string[] {
     '/usr/include',
     '/usr/share/zoneinfo'
   ]
+  const hidesPython = python !== undefined && dirname(python) !== dirname(process.execPath)
   return [
+    ...(hidesPython ? ['--tmpfs', dirname(python)] : []),
     ...hidden.filter(path => existsSync(path)).flatMap(path => ['--tmpfs', path]),
     ...BASE_PROGRAMS.flatMap(name => ['--ro-bind-try', `/usr/bin/${name}`, `/usr/bin/${name}`]),
     ...['--setenv', 'TZ', 'EST5']
@@ -99,6 +102,11 @@ export class UserMachines {
   get internet(): Internet {
     if (this.#internet === undefined) throw new Error('network namespaces and cgroups need root')
     return this.#internet
+  }
+
+  /** The interpreter for the Python package, as the machines see it. Their `python3` is Debian's. */
+  get python(): string {
+    return pythonPath(IS_ROOT ? join(this.#dir, 'program') : this.#installation)
   }
 
   /** Adds a machine whose user has no cgroups. Needs root. */
@@ -153,7 +161,7 @@ export class UserMachines {
         ? []
         : [...this.#enter(this.#internet, on), 'sh', '-c', dropRoot, this.#installation]),
       ...(on === 'desktop' ? hideLaptop.split(' ') : []),
-      ...(isBare ? bareSystem() : []),
+      ...(isBare ? bareSystem(hasPython() && this.#installation === REPOSITORY ? this.python : undefined) : []),
       'bash',
       '-c',
       `mkdir -p '${cwd}' && cd '${cwd}' || exit\n${script}`

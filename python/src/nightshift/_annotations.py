@@ -1,4 +1,4 @@
-"""Copies annotations. Since Python 3.14 they are code that runs on demand, and may name what does not exist."""
+"""Copies annotations. They are code that runs on demand, and may name what does not exist."""
 
 import gc
 import sys
@@ -12,9 +12,9 @@ CLASS_SCOPE = "__classdict__"
 
 def annotations_of(function: FunctionType) -> dict[str, Any]:
     """The attributes that give a copy of this function its annotations and type parameters."""
-    is_deferred = getattr(function, "__annotate__", None) is not None and not _has_edited_annotations(function)
+    is_deferred = function.__annotate__ is not None and not _has_edited_annotations(function)
     attributes = {name: getattr(function, name) for name in ["__annotate__" if is_deferred else "__annotations__"]}
-    parameters = getattr(function, "__type_params__", ())
+    parameters = function.__type_params__
     return attributes | {"__type_params__": parameters} if parameters else attributes
 
 

@@ -1,6 +1,6 @@
 """Notices that the script assigns a global the object that it already has, as `count = 0` or `model = None` can.
 
-That resets what calls have made of the global, but leaves no trace in the caller: neither a dict's version nor its
+That resets what calls have made of the global, but leaves no trace in the caller: not even a dict's
 watchers report it. A key of our own is compared on each access, though. Such a key turns off the interpreter's cache of
 global lookups, so it is used only for a global that calls assign and that the script may assign again.
 """

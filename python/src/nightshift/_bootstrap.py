@@ -105,7 +105,8 @@ class SourceFinder:
         copy = None if os.path.exists(origin) else PathFinder.find_spec(name, path)
         if copy and copy.origin and os.path.basename(copy.origin) == os.path.basename(origin):
             origin = copy.origin
-        return spec_from_file_location(name, origin, loader=_SourceLoader(name, origin, source, self))
+        loader = _SourceLoader(name, origin, source, self)
+        return spec_from_file_location(name, origin, loader=loader)  # type: ignore[arg-type]  # The stub wants load_module.
 
 
 class _SourceLoader(SourceFileLoader):

@@ -295,7 +295,7 @@ def _umask() -> int:
     try:
         with open("/proc/self/status", "rb") as status:
             return next(int(line.split()[1], 8) for line in status if line.startswith(b"Umask:"))
-    except (OSError, StopIteration):
+    except OSError, StopIteration:
         # Reading it this way changes it for a moment, also for other threads.
         mask = os.umask(0o077)
         os.umask(mask)

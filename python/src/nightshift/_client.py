@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, TypeVar
+from typing import TYPE_CHECKING, Any, Literal
 from urllib.parse import quote
 
 from ._endpoint import Endpoint, find_local, find_login
@@ -29,10 +29,8 @@ RETRY_S = 0.5
 RESULT_WAIT_S = 15
 GIT_NAME = re.compile(r"(?:^|(?<=/))(HEAD(?![. ]*/)|\.git)(?=[. ]*($|/))", re.IGNORECASE)
 
-T = TypeVar("T")
 
-
-def connect(url: str | None = None, key: str | None = None, *, ca: str | None = None) -> "Client":
+def connect(url: str | None = None, key: str | None = None, *, ca: str | None = None) -> Client:
     """Connects to the coordinator at `url`. Defaults to the local one, then to the one of `nightshift login`.
 
     `ca` is the PEM text of a self-signed certificate.
@@ -63,9 +61,9 @@ class Client:
         self,
         app: StrPath | None = None,
         *,
-        input: "StrPath | bytes | Job | None" = None,
-        after: "Job | str | Iterable[Job | str]" = (),
-        reuse: "Job | str | None" = None,
+        input: StrPath | bytes | Job | None = None,
+        after: Job | str | Iterable[Job | str] = (),
+        reuse: Job | str | None = None,
         partitioner: StrPath | None = None,
         assembler: StrPath | None = None,
         params: Mapping[str, Any] | None = None,
@@ -76,7 +74,7 @@ class Client:
         secret: str | None = None,
         hidden: bool = False,
         allow_process_isolation: bool = False,
-    ) -> "Job":
+    ) -> Job:
         """Starts a job. A block is a name, or a directory such as `./hello`; `input` is a path, a URL or the data.
 
         The job starts once those of `after` have completed. A job as `input`, or "job:ID", also supplies its output.
@@ -100,7 +98,8 @@ class Client:
         )
         return self.job(self.request("POST", JOBS, request | {"run": True})["job"]["id"])
 
-    def open(self, app: StrPath | None = None, *, name: str, **options: Any) -> "OpenJob":
+    # Quoted, because inspect.signature evaluates annotations.
+    def open(self, app: StrPath | None = None, *, name: str, **options: Any) -> "OpenJob":  # noqa: UP037
         """Starts a job that takes further chunks. If you have one of this name, in any state, it returns that one.
 
         It takes the options of `run`.
@@ -116,9 +115,9 @@ class Client:
         self,
         app: StrPath | None,
         *,
-        input: "StrPath | bytes | Job | None" = None,
-        after: "Job | str | Iterable[Job | str]" = (),
-        reuse: "Job | str | None" = None,
+        input: StrPath | bytes | Job | None = None,
+        after: Job | str | Iterable[Job | str] = (),
+        reuse: Job | str | None = None,
         partitioner: StrPath | None = None,
         assembler: StrPath | None = None,
         params: Mapping[str, Any] | None = None,
@@ -168,7 +167,7 @@ class Client:
             request["files"] = upload_input(self._connection(), input, trust, hidden)
         return request
 
-    def job(self, id: str) -> "Job":
+    def job(self, id: str) -> Job:
         """A handle to an existing job."""
         return Job(id, self)
 
@@ -181,13 +180,13 @@ class Client:
         self._http.close()
         self._http = Http(self._http.endpoint)
 
-    def __enter__(self) -> "Client":
+    def __enter__(self) -> Client:
         return self
 
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def _predecessor_fields(self, after: "Job | str | Iterable[Job | str]", input: object) -> dict[str, Any]:
+    def _predecessor_fields(self, after: Job | str | Iterable[Job | str], input: object) -> dict[str, Any]:
         jobs = [after] if isinstance(after, Job | str) else list(after)
         fields: dict[str, Any] = {"after": [job.id if isinstance(job, Job) else job for job in jobs]} if jobs else {}
         if isinstance(input, Job):
@@ -220,7 +219,7 @@ class Client:
             self._http = Http(find_local(data_dir))
         return self._http
 
-    def _follow(self, read: Callable[[Http], Iterable[T]], deadline: float | None = None) -> Iterator[T]:
+    def _follow[T](self, read: Callable[[Http], Iterable[T]], deadline: float | None = None) -> Iterator[T]:
         """Calls `read` again after each outage."""
         while True:
             try:
@@ -279,13 +278,13 @@ class Job:
         error = status.get("error") or {"code": "NS_E_ABORTED", "message": f"job {self.id} was aborted"}
         raise NightshiftError(error["code"], error["message"], error.get("remedy", "submit it again"))
 
-    def results(self, timeout: float | None = None) -> list["ResultFile"]:
+    def results(self, timeout: float | None = None) -> list[ResultFile]:
         """Waits for the job, and lists its output."""
         self.wait(timeout)
         files = self._client._follow(lambda http: http.json("GET", f"{self._path}/results?links=false")["results"])
         return [self._result_file(file) for file in files]
 
-    def as_completed(self, after: int | None = None) -> Iterator["ChunkOutcome"]:
+    def as_completed(self, after: int | None = None) -> Iterator[ChunkOutcome]:
         """Yields each result as it is accepted, each revocation and each failed chunk. Ends, or raises, like `wait`.
 
         `after` is the cursor of an earlier outcome.
@@ -300,7 +299,7 @@ class Job:
         """Has the job start nothing new, and complete with what is computed. With "runs", running tasks end first."""
         return dict(self._client._call("POST", f"{self._path}/finish?after={quote(after)}", {})["job"]["run"])
 
-    def partial_results(self) -> "PartialResults":
+    def partial_results(self) -> PartialResults:
         """Returns what is finished so far without waiting, assembled if the assembler can do without the rest."""
         reply = self._client.request("POST", f"{self._path}/partial-results?links=false", {})
         files = [self._result_file(file) for file in reply["results"]]
@@ -343,9 +342,7 @@ class Job:
             raise TypeError(f"unknown settings {sorted(unknown)}; {action}() takes {', '.join(SETTINGS)}")
         return dict(self._client.request("POST", f"{self._path}/{action}", {**settings, **more})["job"]["run"])
 
-    def _read_outcomes(
-        self, after: int | None, deadline: float | None = None
-    ) -> tuple[list["ChunkOutcome"], int, bool]:
+    def _read_outcomes(self, after: int | None, deadline: float | None = None) -> tuple[list[ChunkOutcome], int, bool]:
         """Waits a while for outcomes. Also returns the next cursor, and whether the job has no more."""
 
         def read(http: Http) -> list[Any]:
@@ -371,7 +368,7 @@ class Job:
         ]
         return outcomes, page["cursor"], page["isLast"]
 
-    def _result_file(self, listed: Mapping[str, str]) -> "ResultFile":
+    def _result_file(self, listed: Mapping[str, str]) -> ResultFile:
         return ResultFile(_safe_name(listed["name"]), int(listed["size"]), listed["sha256"], self._client)
 
     @property
@@ -407,14 +404,14 @@ class ChunkOutcome:
     workers: list[str]
     checked: bool
     """A second run, the coordinator's own run or the app's checker has confirmed it."""
-    files: list["ResultFile"]
+    files: list[ResultFile]
     error: str | None
 
     @property
     def revoked(self) -> bool:
         return self.kind == "revoked"
 
-    def file(self, name: str) -> "ResultFile":
+    def file(self, name: str) -> ResultFile:
         """Raises if the outcome has no such file, so that a script cannot overlook a revocation or a failure."""
         for file in self.files:
             if file.name == name:

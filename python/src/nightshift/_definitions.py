@@ -101,7 +101,7 @@ def attributes_of(obj: Any) -> dict[str, Any]:
     }
     if isinstance(obj, abc.ABCMeta) and (registered := abc._get_dump(obj)[0]):  # type: ignore[attr-defined]
         attributes[VIRTUAL_SUBCLASSES] = sorted((reference() for reference in registered), key=repr)
-    if isinstance(obj, enum.EnumMeta):
+    if isinstance(obj, enum.EnumType):
         members: dict[str, Any] = dict(obj.__members__)
         attributes = {name: value for name, value in attributes.items() if not _is_enum_machinery(name, members)}
         attributes[MEMBER_ATTRIBUTES] = {
@@ -164,7 +164,7 @@ def skeleton_of(obj: Any, is_copied: Callable[[type], bool]) -> Skeleton:
         return operator.mul, (obj._type_, obj._length_)
     namespace = {name: value for name, value in vars(obj).items() if _is_in_skeleton(name, obj)}
     namespace["__qualname__"] = obj.__qualname__
-    if isinstance(obj, enum.EnumMeta):
+    if isinstance(obj, enum.EnumType):
         members: dict[str, Any] = dict(obj.__members__)
         namespace |= {name: member._value_ for name, member in members.items()}
     metaclass: type = type(obj)
@@ -172,7 +172,7 @@ def skeleton_of(obj: Any, is_copied: Callable[[type], bool]) -> Skeleton:
     muted = [base for base in obj.__mro__[1:] if "__init_subclass__" in vars(base) and is_copied(base)]
     bases = () if typing.is_typeddict(obj) else obj.__bases__
     arguments = metaclass, builder, obj.__name__, bases, namespace, muted
-    if isinstance(obj, enum.EnumMeta) and members and _has_own_constructor(obj):
+    if isinstance(obj, enum.EnumType) and members and _has_own_constructor(obj):
         return _make_enum, ([(_content_of(member), member._value_) for member in members.values()], *arguments)
     return _make_class, arguments
 

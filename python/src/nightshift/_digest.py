@@ -64,7 +64,7 @@ class _Hasher(pickle._Pickler):
     def reducer_override(self, obj: Any) -> Any:
         if type(obj) is CodeType:
             fields = [getattr(obj, f"co_{name}") for name in (*_CODE_FIELDS, "freevars", "cellvars")]
-            return list, ([*fields, getattr(obj, "co_exceptiontable", b"")],)
+            return list, ([*fields, obj.co_exceptiontable],)
         if type(obj) is typing.TypeVar:  # cloudpickle gives it a random id.
             return str, (obj.__name__,)
         return self._model.reducer_override(obj)

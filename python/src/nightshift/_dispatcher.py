@@ -44,7 +44,7 @@ REMEDIES = {
 """In place of those that name options of `nightshift map`."""
 
 logger = logging.getLogger("nightshift")
-_running: set["Dispatcher"] = set()
+_running: set[Dispatcher] = set()
 
 
 @dataclass
@@ -398,7 +398,7 @@ class Dispatcher:
 def _finish_all() -> None:
     """Like the standard executors, finishes all calls before the interpreter exits, except after Ctrl-C."""
     for dispatcher in list(_running):
-        if isinstance(getattr(sys, "last_value", None), KeyboardInterrupt):
+        if isinstance(getattr(sys, "last_exc", None), KeyboardInterrupt):
             dispatcher.terminate()
         dispatcher.close()
         dispatcher.join()

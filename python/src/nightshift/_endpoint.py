@@ -99,7 +99,7 @@ def _read_endpoint(directory: Path, *, is_local: bool) -> Endpoint | None:
         if not is_local:
             return Endpoint(url, token, fields.get("ca"))
         return Endpoint(url, token, None, directory, int(fields["pid"]), fields.get("boot"), fields.get("mark"))
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     except PermissionError as error:
         remedy = "run Python as the user who runs the node"

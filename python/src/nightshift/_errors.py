@@ -25,7 +25,7 @@ class SerializationError(NightshiftError, PicklingError):
     """A call, or its result or exception, cannot be pickled or unpickled."""
 
     @classmethod
-    def of(cls, action: str, cause: BaseException, culprit: object = None) -> "SerializationError":
+    def of(cls, action: str, cause: BaseException, culprit: object = None) -> SerializationError:
         remedy = _remedy_for(culprit)
         error = cls("NS_E_USAGE", f"cannot {action}: {type(cause).__name__}: {cause}", remedy)
         error.__cause__ = cause

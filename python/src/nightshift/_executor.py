@@ -9,7 +9,7 @@ import re
 import weakref
 from collections.abc import Callable, Iterable, Iterator
 from types import TracebackType
-from typing import Any, Literal, ParamSpec, TypeVar
+from typing import Any, Literal
 
 from . import _runner
 from ._dispatcher import Dispatcher, Options
@@ -22,9 +22,6 @@ from ._versions import warn_of_untested_python
 MAX_WORKERS = 512
 MAX_NAME_BYTES = 80
 MIN_CHECKPOINT_INTERVAL_S = 1
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 class Executor(concurrent.futures.Executor):
@@ -106,7 +103,7 @@ class Executor(concurrent.futures.Executor):
         self._dispatcher = Dispatcher(find_local(data_dir), Options(spec, run, retries, name, setup))
         weakref.finalize(self, self._dispatcher.close)
 
-    def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> concurrent.futures.Future[T]:
+    def submit[**P, T](self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> concurrent.futures.Future[T]:
         """Schedules `fn(*args, **kwargs)`, with copies of the function and its arguments as they are now."""
         self._dispatcher.wait_for_space()
         future = self._dispatcher.submit((fn, args, kwargs))
@@ -115,7 +112,7 @@ class Executor(concurrent.futures.Executor):
             future.add_done_callback(self._progress.on_done)
         return future
 
-    def map(self, fn: Callable[..., T], *iterables: Iterable[Any], **options: Any) -> Iterator[T]:
+    def map[T](self, fn: Callable[..., T], *iterables: Iterable[Any], **options: Any) -> Iterator[T]:
         # A generator may change globals between two calls, and so may a progress function.
         is_plain = self._progress is None and all(type(each) in (list, tuple, range, dict, set) for each in iterables)
         with self._dispatcher.caller.unchanging() if is_plain else contextlib.nullcontext():
@@ -137,7 +134,7 @@ class Executor(concurrent.futures.Executor):
         self._dispatcher.join()
 
     def terminate_workers(self) -> None:
-        """The same as `kill_workers`. A process pool has both since Python 3.14."""
+        """The same as `kill_workers`. A process pool has both."""
         self.kill_workers()
 
     def __exit__(

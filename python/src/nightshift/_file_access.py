@@ -47,8 +47,6 @@ class FileAccessLog:
             for group in (os.supports_fd, os.supports_dir_fd, os.supports_follow_symlinks, os.supports_effective_ids):
                 if original in group:
                     group.add(observed)
-        if accessor := getattr(sys.modules.get("pathlib"), "_NormalAccessor", None):  # Python 3.10
-            accessor.stat = os.stat
 
     def take(self) -> dict[str, str]:
         """The present state of each path that was used since the last call."""
@@ -67,7 +65,7 @@ class FileAccessLog:
     def _record(self, target: Any, is_listed: bool = False) -> None:
         try:
             path = os.path.abspath(os.fsdecode(target))
-        except (TypeError, OSError):
+        except TypeError, OSError:
             return
         is_new = (is_listed or path not in self._is_listed) and not f"{path}/".startswith(self._private)
         if is_new and "\0" not in path and not is_installed(path) and not _is_housekeeping(sys._getframe()):

@@ -26,7 +26,7 @@ class Fingerprint:
         """None if the value is too large to compare."""
         try:
             self.digest = self._visit(value)
-        except (OverflowError, RuntimeError):
+        except OverflowError, RuntimeError:
             self.is_copyable = False
 
     def _visit(self, value: Any) -> bytes:

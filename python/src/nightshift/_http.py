@@ -163,7 +163,7 @@ def _refusal(endpoint: Endpoint, request: str, status: int, text: bytes) -> Nigh
     try:
         fields = json.loads(text)["error"]
         return NightshiftError(fields["code"], fields["message"], fields.get("remedy", "see docs/codes.md"))
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return _unreachable(endpoint, "it is stopping") if status == 503 else _unexpected(f"{status} to {request}")
 
 

@@ -1,13 +1,11 @@
-"""Sends a `lazy import` of Python 3.15 that the script has not used yet, without importing anything."""
+"""Sends a `lazy import` that the script has not used yet, without importing anything."""
 
-import types
+from types import LazyImportType
 from typing import Any
-
-_LAZY_IMPORT = getattr(types, "LazyImportType", None)
 
 
 def is_lazy_import(value: object) -> bool:
-    return type(value) is _LAZY_IMPORT
+    return type(value) is LazyImportType
 
 
 class LazyImport:

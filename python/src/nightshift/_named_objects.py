@@ -4,7 +4,6 @@ They are definitions, like classes. Python evaluates an alias's value and a para
 refer to their owner. Only the syntax can create such objects, so a worker compiles a statement that reads the fields.
 """
 
-import builtins
 import sys
 import typing
 from collections.abc import Callable
@@ -14,14 +13,8 @@ from ._reducers import is_importable_module
 
 Skeleton = tuple[Callable[..., Any], tuple[Any, ...]]
 
-_ALIAS: Any = getattr(typing, "TypeAliasType", None)
-_SENTINEL: Any = getattr(builtins, "sentinel", None)
-_PARAMETER_PREFIXES: dict[Any, str] = {
-    typing.TypeVar: "",
-    getattr(typing, "TypeVarTuple", None): "*",
-    typing.ParamSpec: "**",
-}
-_KINDS = {id(kind) for kind in (_ALIAS, _SENTINEL, typing.NewType, *_PARAMETER_PREFIXES)}
+_PARAMETER_PREFIXES: dict[Any, str] = {typing.TypeVar: "", typing.TypeVarTuple: "*", typing.ParamSpec: "**"}
+_KINDS = {id(kind) for kind in (typing.TypeAliasType, sentinel, typing.NewType, *_PARAMETER_PREFIXES)}
 
 _aliases_by_parameter: dict[int, Any] = {}
 _fields: dict[int, dict[str, Any]] = {}
@@ -34,8 +27,8 @@ def is_named_object(obj: Any) -> bool:
     module = str(obj.__module__)
     if getattr(sys.modules.get(module), obj.__name__, None) is obj and is_importable_module(module):
         return False
-    # cloudpickle knows the TypeVar of Python 3.11.
-    return type(obj) is not typing.TypeVar or getattr(obj, "__infer_variance__", False) or _has_default(obj)
+    # cloudpickle drops a TypeVar's default and inferred variance.
+    return type(obj) is not typing.TypeVar or obj.__infer_variance__ or obj.has_default()
 
 
 def skeleton_of(obj: Any) -> Skeleton:
@@ -43,7 +36,7 @@ def skeleton_of(obj: Any) -> Skeleton:
     if alias := _aliases_by_parameter.get(id(obj)):
         return _parameter_of, (alias, alias.__type_params__.index(obj))
     if _is_from_syntax(obj):
-        if kind is not _ALIAS:
+        if kind is not typing.TypeAliasType:
             return _execute, (f"def f[{_declaration(obj)}](): pass", "f.__type_params__[0]", obj.__module__, {})
         _aliases_by_parameter.update(dict.fromkeys(map(id, obj.__type_params__), obj))
         parameters = f"[{', '.join(map(_declaration, obj.__type_params__))}]" if obj.__type_params__ else ""
@@ -69,13 +62,9 @@ def set_lazy_fields(obj: object, fields: dict[str, Any]) -> None:
 
 
 def _is_from_syntax(obj: Any) -> bool:
-    if type(obj) is _ALIAS:
+    if type(obj) is typing.TypeAliasType:
         return obj.__name__.isidentifier() and all(map(_is_from_syntax, obj.__type_params__))
     return type(obj) in _PARAMETER_PREFIXES and obj.__module__ == "typing"
-
-
-def _has_default(parameter: Any) -> bool:
-    return hasattr(type(parameter), "has_default") and parameter.has_default()
 
 
 def _declaration(parameter: Any) -> str:
@@ -85,19 +74,19 @@ def _declaration(parameter: Any) -> str:
         text += f": __field__({name}, 'bound')"
     elif fields["constraints"]:
         text += f": (*__field__({name}, 'constraints'),)"
-    return f"{text} = __field__({name}, 'default')" if _has_default(parameter) else text
+    return f"{text} = __field__({name}, 'default')" if parameter.has_default() else text
 
 
 def _arguments_of(obj: Any) -> tuple[tuple[Any, ...], dict[str, Any]]:
-    if type(obj) is _ALIAS:
+    if type(obj) is typing.TypeAliasType:
         return (obj.__value__,), {"type_params": obj.__type_params__}
-    if type(obj) is _SENTINEL:
+    if type(obj) is sentinel:
         return (), {} if repr(obj) == obj.__name__ else {"repr": repr(obj)}
     if type(obj) not in _PARAMETER_PREFIXES:
         return (obj.__supertype__,), {}
     names = ("bound", "covariant", "contravariant", "infer_variance")
     options = {name: value for name in names if (value := getattr(obj, f"__{name}__", None))}
-    return getattr(obj, "__constraints__", ()), options | ({"default": obj.__default__} if _has_default(obj) else {})
+    return getattr(obj, "__constraints__", ()), options | ({"default": obj.__default__} if obj.has_default() else {})
 
 
 def _execute(statement: str, result: str, module: str, values: dict[str, Any]) -> Any:

@@ -46,7 +46,7 @@ class Needs:
     code: set[CodeUse] = field(default_factory=set)
     """Of the functions whose globals are the script's."""
 
-    def update(self, other: "Needs") -> None:
+    def update(self, other: Needs) -> None:
         self.names |= other.names
         self.definitions |= other.definitions
         self.code |= other.code

@@ -72,7 +72,7 @@ class OpenJob(Job):
         """Takes no more chunks. The job completes once it has the results of the others."""
         return dict(self._client._call("POST", f"{self._path}/close", {})["job"]["run"])
 
-    def __enter__(self) -> "OpenJob":
+    def __enter__(self) -> OpenJob:
         return self
 
     def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:

@@ -147,7 +147,7 @@ class _OutboundPickler(Pickler):
         )
         return _make_function, (function.__code__, module, function.__name__, cells), state
 
-    def _cells_of(self, function: FunctionType) -> Iterator["Cell"]:
+    def _cells_of(self, function: FunctionType) -> Iterator[Cell]:
         for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
             if name == CLASS_SCOPE:
                 yield self._cells.setdefault(function, Cell(used_class_scope(cell, function)))

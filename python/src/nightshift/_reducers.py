@@ -82,7 +82,7 @@ def is_found_by_name(obj: Any) -> bool:
     """Whether the standard pickler could refer to this function or class."""
     try:
         return functools.reduce(getattr, obj.__qualname__.split("."), sys.modules[obj.__module__]) is obj
-    except (AttributeError, KeyError, TypeError):
+    except AttributeError, KeyError, TypeError:
         return False
 
 

@@ -1,7 +1,5 @@
 """Runs batches of calls in a worker's interpreter."""
 
-from __future__ import annotations
-
 import contextlib
 import importlib
 import io

@@ -152,7 +152,9 @@ class _Capture:
 
     def holds(self) -> bool:
         values = map(main_globals().get, self._bindings, itertools.repeat(ABSENT))
-        if not all(map(operator.is_, values, self._bindings.values())) or self._shape != self._current_shape():
+        if not all(map(operator.is_, values, self._bindings.values(), strict=True)):
+            return False
+        if self._shape != self._current_shape():
             return False
         return self._witness.holds() and all(map(Snapshot.is_current, self._opaque))
 

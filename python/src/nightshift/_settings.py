@@ -171,7 +171,7 @@ def read_settings() -> dict[str, Values]:
         if name in sys.modules:
             try:
                 values[name] = setting.read(sys.modules[name])
-            except (AttributeError, KeyError):  # It is still being imported, or is a version without this setting.
+            except AttributeError, KeyError:  # It is still being imported, or is a version without this setting.
                 continue
     return values
 

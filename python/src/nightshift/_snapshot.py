@@ -64,7 +64,7 @@ class Snapshot:
         writer.end_part()
         return writer.parts
 
-    def _classify(self, pickler: "_RecordingPickler") -> None:
+    def _classify(self, pickler: _RecordingPickler) -> None:
         # Copying the memo takes three times as long as pickling, because it lists every string.
         is_plain = pickler.latest is None
         reached = _plain_containers(self.values) if is_plain else (obj for _, obj in pickler.memo.copy().values())

@@ -7,7 +7,6 @@ import functools
 import gc
 import logging
 import re
-import sys
 import types
 from collections.abc import Callable, Iterable
 from itertools import chain
@@ -15,8 +14,6 @@ from pathlib import PurePath
 from typing import Any
 
 from ._reducers import CachedFunction
-
-MIN_VERSIONED_ITEMS = 1000
 
 _TRANSPARENT = {
     *(list, dict, set, collections.defaultdict, collections.OrderedDict, collections.Counter, collections.deque),
@@ -47,11 +44,7 @@ class Witness:
     """Remembers what some objects refer to. Holding the referents keeps their addresses from being reused."""
 
     def __init__(self, objects: Iterable[Any]) -> None:
-        self._objects: list[Any] = []
-        self._large_dicts: list[Any] = []
-        for obj in objects:
-            is_versioned = type(obj) is dict and len(obj) >= MIN_VERSIONED_ITEMS and _dict_version is not None
-            (self._large_dicts if is_versioned else self._objects).append(obj)
+        self._objects: list[Any] = list(objects)
         self._dicts = [obj for obj in self._objects if issubclass(type(obj), dict)]
         self._sized = [obj for obj in self._objects if type(obj) in (list, set, dict, collections.deque)]
         self._referents, self._summary = self._observe()
@@ -62,27 +55,16 @@ class Witness:
     def _observe(self) -> tuple[object, object]:
         # The collector skips keys that are strings. Lengths show that an item has moved to the next container.
         referents = (*gc.get_referents(*self._objects), *chain.from_iterable(map(dict.keys, self._dicts)))
-        versions = [_dict_version(each) for each in self._large_dicts] if _dict_version else []
-        return referents, (_addresses(referents), list(map(len, self._sized)), versions)
+        return referents, (_addresses(referents), list(map(len, self._sized)))
 
 
-def _memory_readers() -> tuple[Callable[[tuple[Any, ...]], object], Callable[[Any], object] | None]:
-    """Reads a tuple's pointers at once, and the counter of changes that a dict has up to Python 3.13 (PEP 509)."""
+def _address_reader() -> Callable[[tuple[Any, ...]], object]:
+    """Reads a tuple's pointers at once."""
     try:
         from ctypes import string_at
     except ImportError:
-        return lambda objects: list(map(id, objects)), None
-
-    def addresses(objects: tuple[Any, ...]) -> bytes:
-        return string_at(id(objects) + tuple.__basicsize__, len(objects) * tuple.__itemsize__)
-
-    def version(mapping: object) -> bytes:
-        return string_at(id(mapping) + object.__basicsize__ + tuple.__itemsize__, 8)
-
-    probe = {"key": 0}
-    before = version(probe)
-    probe["key"] = 1
-    return addresses, version if sys.version_info < (3, 14) and version(probe) != before else None
+        return lambda objects: list(map(id, objects))
+    return lambda objects: string_at(id(objects) + tuple.__basicsize__, len(objects) * tuple.__itemsize__)
 
 
-_addresses, _dict_version = _memory_readers()
+_addresses = _address_reader()

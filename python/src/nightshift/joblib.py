@@ -1,7 +1,5 @@
 """Importing this module registers the joblib backend "nightshift"."""
 
-from __future__ import annotations
-
 import contextlib
 import mmap
 import os

@@ -1,4 +1,3 @@
-# Needs Python 3.14.
 import annotationlib, functools, typing
 from harness import show
 

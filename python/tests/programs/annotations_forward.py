@@ -1,4 +1,3 @@
-# Needs Python 3.14.
 import dataclasses, inspect, typing
 from harness import show
 

@@ -1,4 +1,3 @@
-# Needs Python 3.15.
 from harness import show
 
 MISSING = sentinel("MISSING")

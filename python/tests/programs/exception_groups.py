@@ -1,4 +1,3 @@
-# Needs Python 3.11.
 import enum
 from harness import show
 

@@ -1,4 +1,3 @@
-# Needs Python 3.15.
 from harness import show
 
 LIMITS = frozendict(low=[1], high=[2, 3])

@@ -1,4 +1,3 @@
-# Needs Python 3.12.
 import dataclasses
 from harness import show
 

@@ -1,4 +1,3 @@
-# Needs Python 3.12.
 import functools, inspect
 from collections.abc import Callable
 from harness import show

@@ -4,7 +4,7 @@ from harness import Pool
 if __name__ == "__main__":
     try:
         pool = Pool(max_tasks_per_child=2)
-    except (TypeError, ValueError):  # With fork, or before Python 3.11
+    except ValueError:  # With fork
         print([0, 0, 2, 2, 4])
     else:
         with pool:

@@ -1,4 +1,3 @@
-# Needs Python 3.15.
 import sys
 lazy import colorsys
 lazy import not_installed

@@ -1,4 +1,3 @@
-# Needs Python 3.14.
 import pydantic
 from harness import show
 

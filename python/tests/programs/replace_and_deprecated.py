@@ -1,4 +1,3 @@
-# Needs Python 3.13.
 import copy, dataclasses, typing, warnings
 from harness import show
 

@@ -1,4 +1,3 @@
-# Needs Python 3.14.
 from harness import show
 
 name = "world"

@@ -1,4 +1,3 @@
-# Needs Python 3.13.
 import typing
 from harness import show
 

@@ -25,7 +25,7 @@ export async function runLabScript(
     const { code, stdout, tail } = await runTool('python3', args, { signal, cwd: work, env, onLine })
     if (code === 0) return stdout
     throw new NightshiftError('NS_E_APP_FAILED', `the example's script has failed: ${tail.split('\n').at(-1) ?? ''}`, {
-      remedy: 'it needs python3 3.11 or newer with pip; running the example again continues it'
+      remedy: 'it needs python3 3.15 or newer with pip; running the example again continues it'
     })
   }
   try {

@@ -187,7 +187,7 @@ async function api(bed: Testbed): Promise<void> {
 }
 
 async function installScikitLearn({ machines }: Testbed): Promise<void> {
-  await machines.output('python3 -m venv --without-pip venv')
+  await machines.output(`${machines.python} -m venv --without-pip venv`)
   const site = (await machines.output('echo ~/venv/lib/*/site-packages')).trim()
   execFileSync('sh', ['-c', `cp -a ${TOOLS}/lib/*/site-packages/. "$0"`, site])
   execFileSync('chown', ['-R', `--reference=${machines.path()}`, site])

@@ -18,7 +18,7 @@ const QUIET = Object.entries(QUIET_MINIO)
 const HELPERS = `
 status() { echo "exit $?"; }
 show() { find . -type f | sort | xargs -d '\\n' tail -v -n +1; }
-with_executor() { PYTHONPATH=$INSTALLATION/python/src:$DEPENDENCIES python3 "$@"; }
+with_executor() { PYTHONPATH=$INSTALLATION/python/src:$DEPENDENCIES "$(realpath "$DEPENDENCIES/../python")" "$@"; }
 last_job() { nightshift job list --output json | jq -r '.jobs | max_by(.createdAt) | .id'; }
 busybox_image() {
   mkdir -p image/root/{bin,data,etc,home/ada}

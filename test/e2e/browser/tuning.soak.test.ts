@@ -1,11 +1,10 @@
-import { execFile } from 'node:child_process'
 import { cp, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { promisify } from 'node:util'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { JobView } from '../../../src/model/job.ts'
 import { checkResult } from '../../../src/sdk/examples/check.ts'
 import { endOf, until } from '../../support/command.ts'
+import { installRequirements } from '../../support/python.ts'
 import { ROOT } from '../../upgrade/releases.ts'
 import { lend, peerOf, prependToRunner, stop } from './browser.ts'
 import { canBrowse, WebLab } from './lab.ts'
@@ -35,9 +34,7 @@ describe.runIf(await canBrowse('chromium'))('the tuning example', () => {
   beforeAll(async () => {
     lab = await WebLab.start()
     await cp(EXAMPLE, lab.machines.path('given/tuning'), { recursive: true })
-    // installed here, since the lab reaches no registry
-    const requirements = ['-r', join(EXAMPLE, 'lab/requirements.txt'), '--target', lab.machines.path('packages')]
-    await promisify(execFile)('/usr/bin/python3', ['-m', 'pip', 'install', '--quiet', ...requirements])
+    await installRequirements(join(EXAMPLE, 'lab/requirements.txt'), lab.machines.path('packages'))
     await lab.machines.output('cp -r given/tuning .')
   }, 600_000)
   afterAll(async () => await lab.close())
@@ -50,7 +47,7 @@ describe.runIf(await canBrowse('chromium'))('the tuning example', () => {
     await stop(cheatTab)
     await prependToRunner(cheatTab, 'python-runner.js', FORGERY)
     await Promise.all([lend(honestTab), lend(cheatTab), lab.addVolunteer()])
-    const script = `PYTHONPATH=packages:../program/python/src exec python3 -B tuning/lab/main.py tuning out --trials ${TRIALS} --epochs 5`
+    const script = `PYTHONPATH=packages:../program/python/src exec ${machines.python} -B tuning/lab/main.py tuning out --trials ${TRIALS} --epochs 5`
     const state = async (): Promise<State> =>
       JSON.parse(await readFile(machines.path('out/trials.json'), 'utf8').catch(() => '{"trials":[]}')) as State
     const told = async (): Promise<number> => (await state()).trials.filter(({ loss }) => loss !== undefined).length

@@ -5,6 +5,7 @@ import type { JobView } from '../../../src/model/job.ts'
 import { checkResult } from '../../../src/sdk/examples/check.ts'
 import { endOf, until, type Ended } from '../../support/command.ts'
 import { whyNoNetworks } from '../../support/netns.ts'
+import { installRequirements } from '../../support/python.ts'
 import { UserMachines } from '../../support/user-machines.ts'
 import { VolunteerPool } from '../../support/volunteers.ts'
 import { exec, mainOf, ROOT } from '../../upgrade/releases.ts'
@@ -36,11 +37,9 @@ describe.runIf((await whyNoNetworks()) === undefined)('on volunteers', { timeout
   /** Runs the lab's script to its end, through a kill of the script and then one of the coordinator. */
   async function runScript(example: string, options: string, accepted: () => Promise<number>): Promise<JobView> {
     const dir = join(ROOT, 'examples', example)
-    // installed here, since the lab reaches no registry
-    const packages = ['-r', join(dir, 'lab/requirements.txt'), '--target', machines.path('packages')]
-    await exec('/usr/bin/python3', ['-m', 'pip', 'install', '--quiet', ...packages])
+    await installRequirements(join(dir, 'lab/requirements.txt'), machines.path('packages'))
     const script = `export PYTHONPATH=packages:../program/python/src NIGHTSHIFT_TRUSTED_FOLDERS=$PWD/${example}
-      exec python3 -B ${example}/lab/main.py ${example} out ${options}`
+      exec ${machines.python} -B ${example}/lab/main.py ${example} out ${options}`
     const untilProgress = async (ended: Promise<Ended>): Promise<void> => {
       const before = await accepted()
       let early: Ended | undefined

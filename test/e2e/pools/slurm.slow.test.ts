@@ -95,7 +95,7 @@ describe('a Slurm pool', { timeout: 400_000 }, () => {
   })
 
   it('serves a Python executor from a venv inside the project', async () => {
-    await slurm.output(`python3 -m venv --without-pip python/.venv
+    await slurm.output(`'${slurm.python}' -m venv --without-pip python/.venv
       cp venv/lib/*/site-packages/square.py python/.venv/lib/*/site-packages`)
     await slurm.asRoot(`cp -r --no-preserve=mode '../program files'/{python/src,node_modules/.cache/nightshift/executor-deps}/* \\
       python/.venv/lib/*/site-packages`)
