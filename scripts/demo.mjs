@@ -20,7 +20,7 @@ const run = promisify(execFile)
 const NUMBER = /^[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?$/
 
 const image = process.env.NIGHTSHIFT_DEMO_IMAGE
-const IMAGE_NAME = 'python:3.12-slim'
+const IMAGE_NAME = 'python:3.15-slim'
 
 const dir = await mkdtemp(join(tmpdir(), 'nightshift-demo-'))
 const cluster = join(dir, 'cluster')

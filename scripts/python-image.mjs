@@ -108,7 +108,7 @@ try {
   archive.entry({ name: `${diffId}.tar`, mtime: new Date(0) }, bytes)
   archive.entry(
     { name: 'manifest.json', mtime: new Date(0) },
-    Buffer.from(JSON.stringify([{ Config: configName, RepoTags: ['python:3.12-slim'], Layers: [`${diffId}.tar`] }]))
+    Buffer.from(JSON.stringify([{ Config: configName, RepoTags: ['python:3.15-slim'], Layers: [`${diffId}.tar`] }]))
   )
   archive.finalize()
   await pipeline(archive, createWriteStream(`${out}.part`))

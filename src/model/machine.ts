@@ -175,7 +175,7 @@ const ImageVariantSchema = Type.Object(
  */
 export const ImageSchema = Type.Object(
   {
-    /** normalised name, e.g. `docker.io/library/python:3.13-slim` */
+    /** normalised name, e.g. `docker.io/library/python:3.15-slim` */
     reference: Type.String({ minLength: 1, maxLength: 512 }),
     ...ImageVariantSchema.properties,
     /** true when a public registry has it; absent for private and local images */

@@ -31,7 +31,7 @@ export interface PythonPackage {
 
 /** The output of probe.py. */
 export interface PythonInstallation {
-  /** implementation and minor version, as uv names them: `cpython-3.12` */
+  /** implementation and minor version, as uv names them: `cpython-3.15` */
   readonly interpreter: string
   readonly platform: string
   readonly executable: string

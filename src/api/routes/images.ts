@@ -15,7 +15,7 @@ import { OWNER } from '../../service/users.ts'
 /** Minimum interval between progress lines of a pull. */
 const PROGRESS_MS = 500
 
-const ByName = Type.Object({ name: Type.String({ minLength: 1, maxLength: 512, examples: ['python:3.12-slim'] }) })
+const ByName = Type.Object({ name: Type.String({ minLength: 1, maxLength: 512, examples: ['python:3.15-slim'] }) })
 const PullSchema = Type.Object({
   ...ByName.properties,
   onlyOwn: Type.Optional(Type.Boolean({ description: 'fail at once where it could only be a public one' }))

@@ -52,6 +52,6 @@ function invalid(text: string, why: string): NightshiftError {
   return new NightshiftError(
     'NS_E_IMAGE',
     `${JSON.stringify(text.slice(0, 200))} is not the name of an image: ${why}`,
-    { remedy: 'use a name like "python:3.13-slim" or "registry.example.org/team/app:1.2"' }
+    { remedy: 'use a name like "python:3.15-slim" or "registry.example.org/team/app:1.2"' }
   )
 }
