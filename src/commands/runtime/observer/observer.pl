@@ -22,6 +22,8 @@ my ($F_GETLK, $F_WRLCK, $F_UNLCK, $LOCK_SH_NB, $LOCK_UN) = (5, 1, 2, 5, 8);
 my ($AF_UNIX, $AF_INET, $AF_INET6, $EAGAIN, $EXDEV) = (1, 2, 10, 11, 18);
 my ($PATH_MAX, $SHORT_PATH_BYTES, $MAX_ADDRESS_BYTES) = (4096, 256, 128);
 my ($MAX_SYMLINK_DEPTH, $MAX_FILES) = (40, 100_000);
+# A cached lookup also fails if anything is mounted during it. Amid constant mounts, 7 in a row have failed.
+my $CACHED_LOOKUP_TRIES = 16;
 my $LOCK_POLL_SECONDS = 0.05;
 # A command that takes a lock again and again keeps it in between.
 my $MIN_LOCK_SECONDS = 0.25;
@@ -74,10 +76,13 @@ sub path_at {
 sub was_looked_up {
   my ($directory, $name) = @_;
   my $how = pack "a$constant{own_how_bytes}", pack 'Q3', $O_PATH | $constant{no_follow}, 0, $RESOLVE_CACHED;
-  my $fd = syscall $constant{openat2}, $directory, "$name", $how, length $how;
-  return $! == $EAGAIN ? 0 : 1 if $fd < 0;
-  syscall $constant{close}, $fd;
-  1;
+  for (1 .. $CACHED_LOOKUP_TRIES) {
+    my $fd = syscall $constant{openat2}, $directory, "$name", $how, length $how;
+    next if $fd < 0 && $! == $EAGAIN;
+    syscall $constant{close}, $fd if $fd >= 0;
+    return 1;
+  }
+  0;
 }
 
 # Each command starts by looking up a canary. Once the kernel has dropped that name, it may have dropped others.
