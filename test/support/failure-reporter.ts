@@ -7,11 +7,23 @@ export const failureReporter: Reporter = {
       ...[file, ...file.children.allSuites()].flatMap(suite => suite.errors()),
       ...[...file.children.allTests('failed')].flatMap(test => test.result().errors ?? [])
     ]
-    for (const { stack = '', message, diff } of errors) {
+    for (const { stack = '', message, diff } of errors.flatMap(withCauses)) {
       // the stack of a timeout lacks its message
       const text = stack.includes(message) ? stack : `${message}\n${stack}`
       const frames = text.split('\n').filter(line => !line.includes('node_modules'))
       console.error([`ERROR in ${file.relativeModuleId}`, ...frames, typeof diff === 'string' ? diff : ''].join('\n'))
     }
   }
+}
+
+interface Failure {
+  readonly message: string
+  readonly stack?: string
+  readonly diff?: unknown
+  readonly cause?: Failure
+}
+
+/** The error of a property test has only the input. Its cause has the assertion. */
+function withCauses(error: Failure): Failure[] {
+  return [error, ...(typeof error.cause?.message === 'string' ? withCauses(error.cause) : [])]
 }
