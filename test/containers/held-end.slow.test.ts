@@ -29,7 +29,7 @@ void *lock(void *_) {
 void *ask(void *number) {
   long i = (long)number;
   for (pthread_barrier_wait(&all);;)
-    epoll_wait(polls[i % POLLS], pages[i], EVENTS, 0), madvise(pages[i], PAGES, MADV_DONTNEED);
+    epoll_wait(polls[i % POLLS], (void *)pages[i], EVENTS, 0), madvise(pages[i], PAGES, MADV_DONTNEED);
 }
 int main(int words, char **_) {
   int told[2];
