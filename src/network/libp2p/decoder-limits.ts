@@ -102,7 +102,7 @@ function hasLongHost(url: unknown): boolean {
   return (HOST.exec(url.replaceAll(/[\t\n\r]/g, ''))?.[1] ?? '').length > HOST_CHARS
 }
 
-// Node 20's version also misreads characters like "é" after a few thousand calls, and accepts URLs that then throw.
+// The built-in version would bypass the limit below.
 URL.canParse = (url, base) => orUndefined(() => new URL(url, base)) !== undefined
 globalThis.URL = new Proxy(URL, {
   construct: (target, args: unknown[], made) => {
