@@ -12,7 +12,7 @@ import { detectIsolation } from '../../runtime/sandbox/isolation.ts'
 import { WarmPool } from '../../runtime/warm/warm-pool.ts'
 import { readHardware } from '../../runtime/hardware/hardware.ts'
 import { installAdvice } from '../../runtime/images/recipes/recipe.ts'
-import { hasShell, checkpointSettingsOf, type Block, type BlockKind, type Platform } from '../../model/block.ts'
+import { hasShell, checkpointSettingsOf, type Block, type BlockKind } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type {
   ContainerTask,
@@ -91,14 +91,14 @@ export async function openBlockSandbox(
   blockDir: Omit<BlockDirectory, 'dir'> & Pick<RunnerOptions, 'dir'>,
   { allowWasm, timeoutS, memoryMiB, allowProcessIsolation, images }: SandboxOptions
 ): Promise<BlockSandbox> {
-  const { block } = blockDir
-  const platform = choosePlatform(block.manifest, allowWasm, why =>
-    frontend.say(`${block.manifest.name} runs in a container: ${why}`)
+  const { manifest } = blockDir.block
+  const platform = choosePlatform(manifest, allowWasm, why =>
+    frontend.say(`${manifest.name} runs in a container: ${why}`)
   )
+  const block: Block = { ...blockDir.block, manifest: { ...manifest, platform } }
   if (platform === 'docker') await noteShebang(frontend, blockDir)
   const bundle = block.files.map(file => sandboxFile(file, () => blockDir.open(file)))
   const runner = await openBlockRunner(frontend, block, bundle, {
-    platform,
     limits: { wallMs: timeoutS * 1000, memoryMiB, outputBytes: 2048 * MIB, outputFiles: 100_000, logBytes: MIB },
     allowProcessIsolation,
     dir: blockDir.dir,
@@ -135,7 +135,6 @@ async function noteShebang(frontend: Frontend, { block, open }: Omit<BlockDirect
 }
 
 interface RunnerOptions {
-  readonly platform: Platform
   readonly limits: Limits
   readonly allowProcessIsolation: boolean
   /** the block's directory, which may contain an image recipe */
@@ -171,8 +170,8 @@ export async function openBlockRunner(
   bundle: readonly InputFile[],
   options: RunnerOptions
 ): Promise<BlockRunner> {
-  const { platform, limits } = options
-  const kind = block.manifest.type
+  const { limits } = options
+  const { platform, type: kind } = block.manifest
   const { executor, container, imagePart, advice, close } = await openExecutor(frontend, block, options)
   const pool = new WarmPool({ slots: 1, memoryMiB: () => Infinity })
   const taskOf = (given: Omit<BlockRun, 'collect'>): Task => ({
@@ -195,8 +194,7 @@ export async function openBlockRunner(
   const asChecker = (task: Task): Task => {
     if (checkerConfigOf(block.manifest) === undefined) return task
     const images = container === undefined ? {} : { [block.hash]: container.image }
-    const settings =
-      platform === block.manifest.platform ? platformSettingsOf(withCheckerRequirements(block), images) : {}
+    const settings = platformSettingsOf(withCheckerRequirements(block), images)
     return { ...task, ...settings, limits: resultCheckerLimits(block.manifest, limits) }
   }
   const run: BlockRunner['run'] = async (given, signal = new AbortController().signal) =>
@@ -247,9 +245,9 @@ interface OpenExecutor {
 }
 
 async function openExecutor(frontend: Frontend, block: Block, options: RunnerOptions): Promise<OpenExecutor> {
-  const { platform, allowProcessIsolation } = options
+  const { platform } = block.manifest
   if (platform === 'docker') return await openContainerExecutor(frontend, block, options)
-  await confirmUnsandboxed(frontend, block.manifest.name, allowProcessIsolation)
+  await confirmUnsandboxed(frontend, block.manifest.name, options.allowProcessIsolation)
   const gpus = new GpuPool(gpuRequestOf(block.manifest) === undefined ? [] : await probeGpus())
   const executor = await openEmbeddedExecutor(platform, {
     isolation: await detectIsolation(),

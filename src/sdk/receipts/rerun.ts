@@ -348,10 +348,9 @@ async function openRunner(
   bundle: readonly InputFile[],
   { allowProcessIsolation = false, data }: RerunSources
 ): Promise<ChunkRunner> {
-  const { platform } = recipe.app.manifest
   const task = taskOf(recipe, statement.chunks)
   const { limits } = task
-  const options = { platform, limits, allowProcessIsolation, images: importedImagesIfAvailable(data, frontend) }
+  const options = { limits, allowProcessIsolation, images: importedImagesIfAvailable(data, frontend) }
   const runner = await openBlockRunner(frontend, recipe.app, bundle, options)
   if (runner.image?.config.sha256 !== provenanceHashesOf(task).imageDigest) {
     await runner.close()
