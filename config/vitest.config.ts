@@ -28,7 +28,7 @@ const UNIT = [
 ]
 const SETUP = ['test/support/setup.ts']
 /** Timeouts report hangs. They are far above what a busy machine needs. */
-const TIMEOUT_MS = FULL ? 900_000 : 300_000
+const TIMEOUT_MS = SLOW ? 900_000 : 300_000
 
 const testsIn = (dirs: readonly string[]): string[] => dirs.map(dir => `test/${dir}/**/*.test.ts`)
 

@@ -7,7 +7,7 @@ import { until } from '../support/command.ts'
 import type { StartedNode } from '../support/nodes.ts'
 import { Installation } from './surface/installation.ts'
 
-describe('two operators with the commands of 7e27023', { timeout: 300_000 }, () => {
+describe('two operators with the commands of 7e27023', () => {
   let cli: Installation
   let A: StartedNode, B: StartedNode
   let embedded: WorkerNode | undefined
@@ -47,7 +47,7 @@ describe('two operators with the commands of 7e27023', { timeout: 300_000 }, () 
       await run(`job run --app hello --input price.sh --replicas 1 --timeout 150 --data ${payer} --out out-${payer}`)
       await until(async () => (await accountAt(payer)).acknowledgedSeq > 0 && (await accountOf(worker)).seq > 0, 60_000)
     }
-  }, 400_000)
+  })
 
   afterAll(async () => {
     await embedded?.close({ drain: false })

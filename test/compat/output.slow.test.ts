@@ -6,7 +6,7 @@ describe('JSON fields and statuses of commands and routes', () => {
   let current: Surface
   beforeAll(async () => {
     current = await outputSurface(process.cwd())
-  }, 400_000)
+  })
 
   it.each(RELEASES)('include all of release %s', async release => {
     expect(missingFrom(current, await readSnapshot(release, 'output'))).toEqual([])

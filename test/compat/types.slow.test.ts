@@ -6,7 +6,7 @@ describe('exported types', () => {
   let current: Surface
   beforeAll(() => {
     current = typeSurface(process.cwd())
-  }, 400_000)
+  })
 
   it.each(RELEASES)('include all of release %s', async release => {
     expect(missingFrom(current, await readSnapshot(release, 'types'))).toEqual([])

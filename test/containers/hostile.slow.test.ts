@@ -336,7 +336,7 @@ describe.skipIf(CONTAINER_SKIP_REASON !== undefined || !root)('a full disk', () 
 
   // An engine stores images elsewhere.
   // Unpacking this much can take minutes on a busy machine.
-  it.runIf(!HAS_ENGINE)('cannot be caused by an image decompression bomb', { timeout: 900_000 }, async () => {
+  it.runIf(!HAS_ENGINE)('cannot be caused by an image decompression bomb', async () => {
     const image = makeImage([await busyboxLayer(), await tar([{ name: 'zeros', content: Buffer.alloc(250 * MIB) }])])
     const { outcome } = await rig.run(image, 'true')
     expect(outcome).toMatchObject({ ok: false, failureClass: 'node', code: 'DISK_FULL' })

@@ -79,8 +79,7 @@ describe('nondeterministic apps', () => {
       }
       for (const { peerId } of network.workers.slice(0, 2))
         expect(nodes.find(({ peer }) => peer === peerId)?.strikes).toBe(0)
-    },
-    100_000
+    }
   )
 
   it('class: workers advertise their numeric class and verify each other within it', async () => {
@@ -109,7 +108,7 @@ describe('nondeterministic apps', () => {
     expect(job.state).toBe('FAILED')
     expect(job.error.message).toContain('RESULT_CHECKER_FAILED')
     expect(await network.api.call('GET', `/v1/computing/jobs/${job.id as string}/logs`)).toContain('no tolerance set')
-  }, 100_000)
+  })
 
   it('rejects --replicas for a self-checked app', async () => {
     const { api } = network

@@ -334,23 +334,19 @@ describe.runIf(process.platform === 'linux')('an executor that expects a task', 
 })
 
 describe('an idle executor', () => {
-  it.runIf(process.platform === 'linux')(
-    'keeps at most one warm interpreter per offered slot',
-    async () => {
-      let lent = 2
-      const executor = await createPythonWasmExecutor({ cacheDir, slots: 4, lentSlots: () => lent })
-      onTestFinished(async () => await executor.close())
-      const children = (): string[] => read(`self/task/${process.pid}`, 'children').trim().split(' ')
-      const before = children()
-      const started = (): string[] => children().filter(pid => !before.includes(pid))
-      await executor.selfTest(new AbortController().signal)
-      expect(started()).toHaveLength(2)
-      lent = 1
-      await executor.setSuspended?.(false)
-      await vi.waitFor(() => expect(started()).toHaveLength(1))
-    },
-    120_000
-  )
+  it.runIf(process.platform === 'linux')('keeps at most one warm interpreter per offered slot', async () => {
+    let lent = 2
+    const executor = await createPythonWasmExecutor({ cacheDir, slots: 4, lentSlots: () => lent })
+    onTestFinished(async () => await executor.close())
+    const children = (): string[] => read(`self/task/${process.pid}`, 'children').trim().split(' ')
+    const before = children()
+    const started = (): string[] => children().filter(pid => !before.includes(pid))
+    await executor.selfTest(new AbortController().signal)
+    expect(started()).toHaveLength(2)
+    lent = 1
+    await executor.setSuspended?.(false)
+    await vi.waitFor(() => expect(started()).toHaveLength(1))
+  })
 
   it('releases its interpreters and restarts them at low priority after the next task', async () => {
     const executor = await createPythonWasmExecutor({ cacheDir, slots: 1, ready: 2, niceness: () => 7 })

@@ -194,7 +194,7 @@ describe("a coordinator's persisted ledger", () => {
     }
     if (SOAK) console.log(JSON.stringify(tally))
     expect(isCovered()).toBe(true)
-  }, 900_000)
+  })
 
   it('detects missing, changed or swapped records that have valid checksums', async () => {
     const changes: [string, (level: Level<string, string>, keys: readonly string[]) => Promise<void>][] = [

@@ -106,7 +106,7 @@ describe('a store whose process is killed at any step', () => {
         'leftovers'
       ).toEqual([])
     })
-  }, 600_000)
+  })
 
   it('keeps acknowledged writes in both database and mirror', async () => {
     const empty = join(dir, 'empty')

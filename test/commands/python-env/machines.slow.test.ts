@@ -80,7 +80,7 @@ async function startStalled(version: string) {
   return { ...app, job, release }
 }
 
-describe('Python on another machine', { timeout: 300_000 }, () => {
+describe('Python on another machine', () => {
   it("gets the caller's versions however Python is started, and builds them once", async () => {
     const { cwd, remotely } = await project('uv pip install frames numeric==1.0 inhouse', {
       'requirements.txt': '-r base.txt\n',

@@ -50,7 +50,7 @@ beforeAll(async () => {
   browser = await openBrowser()
   ;({ page, troubles } = await openPage(browser))
   await signIn(page, join(network.dir, 'coordinator'))
-}, 400_000)
+})
 afterEach(() => expect(troubles).toEqual([]))
 afterAll(async () => {
   await browser.close()

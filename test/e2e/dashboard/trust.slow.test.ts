@@ -165,66 +165,58 @@ describe.skipIf(!hasBrowser)('an untrusted directory uploaded in the dashboard',
   })
 })
 
-it.skipIf(!hasBrowser)(
-  'the dashboard prompts before adding an app or user to an unsandboxed cluster',
-  async () => {
-    const app = await folder({
-      'manifest.json': { name: 'theirs', version: '1.0', platform: 'python-wasm' },
-      'app/main.py': ''
-    })
-    const browser = await openBrowser()
-    onTestFinished(async () => await browser.close())
-    // Hide bubblewrap and clear the cached detection result.
-    vi.resetModules()
-    const { clusterDown, clusterUp } = await import('../../../src/cluster/cluster.ts')
-    vi.stubEnv('PATH', await folder())
-    const cluster = await clusterUp({ dir: await folder(), workers: 1, liars: 0, slow: 0 }).finally(vi.unstubAllEnvs)
-    onTestFinished(async () => await clusterDown(cluster))
-    const { dataDir } = cluster.coordinator
-    const { page } = await openPage(browser)
-    await signIn(page, dataDir)
-    const drop = async (): Promise<Dialog> => {
-      await page.goto(new URL('/apps', page.url()).href)
-      const asked = page.waitForEvent('dialog')
-      // Not awaited: it may block until the dialog is answered.
-      page
-        .getByLabel('Directory of an app or engine', { exact: true })
-        .setInputFiles(app)
-        .catch(() => undefined)
-      return await asked
-    }
-    await (await drop()).dismiss()
-    const again = await drop()
-    expect(await askNode(dataDir, 'GET', '/v1/dev/apps')).toMatchObject({ apps: [] })
-    await again.accept()
-    await page.getByRole('link', { name: 'Run theirs@1.0' }).waitFor()
-    await page.goto(new URL('/people', page.url()).href)
-    await page.getByRole('button', { name: 'Add a user' }).click()
-    await page.getByLabel('Name').first().fill('Eve')
+it.skipIf(!hasBrowser)('the dashboard prompts before adding an app or user to an unsandboxed cluster', async () => {
+  const app = await folder({
+    'manifest.json': { name: 'theirs', version: '1.0', platform: 'python-wasm' },
+    'app/main.py': ''
+  })
+  const browser = await openBrowser()
+  onTestFinished(async () => await browser.close())
+  // Hide bubblewrap and clear the cached detection result.
+  vi.resetModules()
+  const { clusterDown, clusterUp } = await import('../../../src/cluster/cluster.ts')
+  vi.stubEnv('PATH', await folder())
+  const cluster = await clusterUp({ dir: await folder(), workers: 1, liars: 0, slow: 0 }).finally(vi.unstubAllEnvs)
+  onTestFinished(async () => await clusterDown(cluster))
+  const { dataDir } = cluster.coordinator
+  const { page } = await openPage(browser)
+  await signIn(page, dataDir)
+  const drop = async (): Promise<Dialog> => {
+    await page.goto(new URL('/apps', page.url()).href)
     const asked = page.waitForEvent('dialog')
-    const pressed = page.getByRole('button', { name: 'Add and create a key' }).click()
-    await (await asked).dismiss()
-    await pressed
-    expect(await askNode(dataDir, 'GET', '/v1/auth/users')).toMatchObject({ users: [{ id: 'local' }] })
-  },
-  300_000
-)
+    // Not awaited: it may block until the dialog is answered.
+    page
+      .getByLabel('Directory of an app or engine', { exact: true })
+      .setInputFiles(app)
+      .catch(() => undefined)
+    return await asked
+  }
+  await (await drop()).dismiss()
+  const again = await drop()
+  expect(await askNode(dataDir, 'GET', '/v1/dev/apps')).toMatchObject({ apps: [] })
+  await again.accept()
+  await page.getByRole('link', { name: 'Run theirs@1.0' }).waitFor()
+  await page.goto(new URL('/people', page.url()).href)
+  await page.getByRole('button', { name: 'Add a user' }).click()
+  await page.getByLabel('Name').first().fill('Eve')
+  const asked = page.waitForEvent('dialog')
+  const pressed = page.getByRole('button', { name: 'Add and create a key' }).click()
+  await (await asked).dismiss()
+  await pressed
+  expect(await askNode(dataDir, 'GET', '/v1/auth/users')).toMatchObject({ users: [{ id: 'local' }] })
+})
 
-it.skipIf(!hasBrowser)(
-  'the dashboard does not report an untrusted worker as joined',
-  async () => {
-    const { api, dir, addWorker, close } = await localNetwork(0)
-    const { page, close: closeAll } = await ownersPage(dir, close)
-    onTestFinished(closeAll)
-    await page.getByRole('button', { name: 'Add a machine' }).first().click()
-    await page.getByText('A machine of yours').click()
-    await page.getByText('Waiting for it to join').waitFor()
-    const { peerId } = await addWorker({ name: 'laptop' })
-    await page.locator('.house', { hasText: 'laptop' }).waitFor({ state: 'attached' })
-    const joined = page.getByText('laptop has joined')
-    expect(await joined.count()).toBe(0)
-    await api.call('PUT', `/v1/computing/machines/${peerId}/own`)
-    await joined.waitFor()
-  },
-  300_000
-)
+it.skipIf(!hasBrowser)('the dashboard does not report an untrusted worker as joined', async () => {
+  const { api, dir, addWorker, close } = await localNetwork(0)
+  const { page, close: closeAll } = await ownersPage(dir, close)
+  onTestFinished(closeAll)
+  await page.getByRole('button', { name: 'Add a machine' }).first().click()
+  await page.getByText('A machine of yours').click()
+  await page.getByText('Waiting for it to join').waitFor()
+  const { peerId } = await addWorker({ name: 'laptop' })
+  await page.locator('.house', { hasText: 'laptop' }).waitFor({ state: 'attached' })
+  const joined = page.getByText('laptop has joined')
+  expect(await joined.count()).toBe(0)
+  await api.call('PUT', `/v1/computing/machines/${peerId}/own`)
+  await joined.waitFor()
+})

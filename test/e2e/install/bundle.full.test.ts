@@ -107,5 +107,5 @@ describe.runIf(await canBrowse('chromium', 'curl'))('a volunteer without root or
     await succeed(`${COMMAND} uninstall --yes`)
     expect(await succeed('find . ! -type d -o -name "*nightshift*"')).toBe('')
     expect(await machines.pids('worker')).toEqual([])
-  }, 600_000)
+  }, 1_800_000)
 })

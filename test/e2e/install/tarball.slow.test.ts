@@ -39,7 +39,7 @@ beforeAll(async () => {
   const install = `npm install --global --ignore-scripts --offline --no-fund --prefix prefix ${release}`
   installWarnings = (await run('sh', ['-c', install], { cwd: folder, env })).stderr
   installed = join(folder, 'prefix/lib/node_modules/nightshift')
-}, 900_000)
+})
 afterAll(async () => {
   await rm(folder, { recursive: true, force: true })
 })
@@ -72,7 +72,7 @@ nightshift job run --app hello --partitioner lines --input input.txt --out resul
   await writeFile(join(folder, 'prefix/lib/client.mts'), CLIENT)
   const options = ['--noEmit', '--strict', '--module', 'nodenext', '--types', 'node', '--typeRoots', TYPES]
   await run('node', [COMPILER, ...options, 'prefix/lib/client.mts'], { cwd: folder })
-}, 900_000)
+})
 
 it.runIf(hasNetworks)('the tutorial prints what it shows, without root', { timeout: 1_200_000 }, async () => {
   await followTutorial(installed)

@@ -27,7 +27,7 @@ describe.runIf(process.getuid?.() === 0 && BUSYBOX !== undefined && process.arch
     await pool.add(['native'], RELEASE_6)
     await pool.add(['nehalem'])
     await pool.importBusybox()
-  }, 600_000)
+  })
   afterAll(async () => await machines.close())
 
   async function lastJob(): Promise<JobView> {
@@ -55,14 +55,14 @@ describe.runIf(process.getuid?.() === 0 && BUSYBOX !== undefined && process.arch
     expect(new Set(tasks.flatMap(({ usage, state }) => (usage === undefined ? [] : state)))).toEqual(
       new Set(['SETTLED'])
     )
-  }, 600_000)
+  })
 
   it('finish their running commands with --halt soon', async () => {
     const search = `'[ {} = 2 ] || sleep 15; echo {} >{}.txt; [ {} = 2 ]' ::: $(seq 200)`
     const { stderr } = await machines.run(`${MAP} --halt soon,success=1 ${search}`, { cwd: 'soon' })
     expect(await machines.output('cat soon/1.txt soon/2.txt'), stderr).toBe('1\n2\n')
     expect(Number(await machines.output('ls soon | wc -l'))).toBeLessThan(30)
-  }, 600_000)
+  })
 
   it('of release 0.6 get an audit in each batch, and find no fault with the coordinator', async () => {
     await pool.writeApp(
@@ -81,7 +81,7 @@ describe.runIf(process.getuid?.() === 0 && BUSYBOX !== undefined && process.arch
     expect(unfair).toBeUndefined()
     const old = (await pool.workers()).filter(({ needsAuditPerBatch }) => needsAuditPerBatch)
     expect(old).toMatchObject([{ name: OLD_RELEASE, strikes: 0 }])
-  }, 900_000)
+  })
 
   it('are paid for a harmless difference once the ended job has a rule for it', async () => {
     await pool.writeApp('round', 'echo 1.0000000${CPU_LEVEL:-0} >"$TASK_RESULTS_DIR/$CHUNK_NUMBER.txt"')
@@ -94,5 +94,5 @@ describe.runIf(process.getuid?.() === 0 && BUSYBOX !== undefined && process.arch
     await machines.output(`nightshift job update ${job.id} --compare '{"*.txt":{"tolerance":1e-6}}'`)
     await expect.poll(earnings, PATIENCE).toBeGreaterThan(before ?? NaN)
     expect(Number((await lastJob()).cost)).toBeGreaterThan(Number(job.cost))
-  }, 600_000)
+  })
 })

@@ -24,10 +24,10 @@ describe.runIf(hasNetworks && process.arch === 'x64')(
       await pool.add(['native', 'native', 'native', 'haswell', 'haswell', 'nehalem'])
       await pool.install('test/support/ensemble')
       await machines.output(`seq ${CHUNKS} >seeds.txt`)
-    }, 900_000)
+    })
     afterAll(async () => await machines.close())
 
-    it('pays the honest ones, and catches one that changes a single value', { timeout: 900_000 }, async () => {
+    it('pays the honest ones, and catches one that changes a single value', async () => {
       job = await runWithForger(pool, 'ensemble', SEEDS, FORGERY)
       await pardonForger(pool)
       expect(job.referenceRuns).toBe(0)
@@ -42,33 +42,29 @@ describe.runIf(hasNetworks && process.arch === 'x64')(
       expect(await machines.output(`nightshift job logs ${job.id}`)).toMatch(/finished at \S+ on 1 CPU/)
     })
 
-    it(
-      'stalls the app if it demands equal bytes, with commands that get it through',
-      { timeout: 900_000 },
-      async () => {
-        const { id } = JSON.parse(
-          await machines.output(`seq 3 >seeds.txt
+    it('stalls the app if it demands equal bytes, with commands that get it through', async () => {
+      const { id } = JSON.parse(
+        await machines.output(`seq 3 >seeds.txt
         jq 'del(.determinism, .compare)' given/ensemble/manifest.json >ensemble/manifest.json
         sed -i '/\\.log/d' ensemble/app/main.py
         NIGHTSHIFT_TRUSTED_FOLDERS=$PWD/ensemble nightshift job run --detach --app ./ensemble ${SEEDS} --output json`)
-        ) as JobView
-        const view = async () => await pool.json<JobView>(`job describe ${id}`)
-        const adviceIn = ({ warnings }: JobView) => /nightshift job update .*/.exec(warnings.join('\n'))?.[0]
-        await until(async () => adviceIn(await view()) !== undefined, 600_000)
-        const first = adviceIn(await view()) ?? ''
-        await machines.output(first)
-        // If machines of one kind were compared first, the job has seen only the timestamps differ.
-        if (first.endsWith(' --tolerance 0')) {
-          const needsMore = (now: JobView) => now.state !== 'COMPLETED' && adviceIn(now)?.includes('rounding') === true
-          await until(async () => await view().then(now => now.state === 'COMPLETED' || needsMore(now)), 600_000)
-          const now = await view()
-          // Such machines can still complete the job by themselves, and the update is then refused.
-          if (needsMore(now)) await machines.run(adviceIn(now) ?? '')
-        }
-        await machines.output(`nightshift job wait ${id} --timeout 600`)
-        expect(await view()).toMatchObject({ state: 'COMPLETED', strikes: 0 })
+      ) as JobView
+      const view = async () => await pool.json<JobView>(`job describe ${id}`)
+      const adviceIn = ({ warnings }: JobView) => /nightshift job update .*/.exec(warnings.join('\n'))?.[0]
+      await until(async () => adviceIn(await view()) !== undefined, 600_000)
+      const first = adviceIn(await view()) ?? ''
+      await machines.output(first)
+      // If machines of one kind were compared first, the job has seen only the timestamps differ.
+      if (first.endsWith(' --tolerance 0')) {
+        const needsMore = (now: JobView) => now.state !== 'COMPLETED' && adviceIn(now)?.includes('rounding') === true
+        await until(async () => await view().then(now => now.state === 'COMPLETED' || needsMore(now)), 600_000)
+        const now = await view()
+        // Such machines can still complete the job by themselves, and the update is then refused.
+        if (needsMore(now)) await machines.run(adviceIn(now) ?? '')
       }
-    )
+      await machines.output(`nightshift job wait ${id} --timeout 600`)
+      expect(await view()).toMatchObject({ state: 'COMPLETED', strikes: 0 })
+    })
   }
 )
 

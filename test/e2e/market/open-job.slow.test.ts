@@ -23,7 +23,7 @@ describe.runIf(process.getuid?.() === 0 && BUSYBOX !== undefined)('an open job o
     await pool.add(['native', 'native'])
     await pool.add(['native'], RELEASE_6)
     await pool.importBusybox()
-  }, 600_000)
+  })
   afterAll(async () => await machines.close())
 
   it('loses nothing through a forger, a new app, and kills of the reader, the coordinator and a worker', async () => {
@@ -69,5 +69,5 @@ describe.runIf(process.getuid?.() === 0 && BUSYBOX !== undefined)('an open job o
       .poll(async () => (await pool.earnings()).reduce((a, b) => a + b), PATIENCE)
       .toBeCloseTo(Number(cost), 7)
     expect((await pool.earnings()).map(amount => amount > 0)).toEqual([true, false, true])
-  }, 900_000)
+  })
 })

@@ -114,7 +114,7 @@ it('takes a paid job through every setback by its printed remedies, and repeats 
   expect(Number(first.cost)).toBeGreaterThan(0)
   const receipt = suggested(await shell(`nightshift job get ${id} ${DATA}`, 3), 'receipt verify')
   expect(await shell(receipt)).toContain('taskTimeout 3 → 60')
-}, 600_000)
+})
 
 it('holds back the commands of a paused map, also across a kill of the coordinator', async () => {
   await machines.kill()

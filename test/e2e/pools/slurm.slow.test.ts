@@ -45,7 +45,7 @@ beforeAll(async () => {
 
 afterAll(async () => await slurm.close())
 
-describe('a Slurm pool', { timeout: 400_000 }, () => {
+describe('a Slurm pool', () => {
   it.each([
     ['-- --partition=missing', /NS_E_POOL.*invalid partition/],
     ['-- job.sh', /NS_E_POOL.*Script arguments/],

@@ -22,7 +22,6 @@ describe.runIf(hasNetworks && process.arch === 'x64')("other people's programs o
 
   it.for(PROGRAMS.filter(({ name }) => IN_CI.includes(name)))(
     '$name is checked and paid, and its forgery is refused',
-    { timeout: 900_000 },
     async program => await expectRightChecks(lab, program)
   )
 

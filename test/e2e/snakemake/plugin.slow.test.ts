@@ -29,7 +29,7 @@ it("passes Snakemake's test workflows for executors", async () => {
   expect(stdout).toMatch(/^2 passed/m)
 })
 
-it("gives the local executor's files, and then finds nothing to do", { timeout: 900_000 }, async () => {
+it("gives the local executor's files, and then finds nothing to do", async () => {
   const workflow = (options: string): string =>
     `cp -r --no-preserve=mode "$fixtures/features" . && (cd features && snakemake ${options}) && ${LIST_FILES}`
   const local = await run('local', workflow('--cores 4'))

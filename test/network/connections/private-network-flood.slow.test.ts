@@ -20,4 +20,4 @@ it('a private network accepts its nodes after thousands of failed handshakes', a
   const worker = await startNode({ networkKey, peers: [inside.address] })
   await until(() => worker.ups.length > 0)
   expect(worker.ups[0]?.peer).toBe(inside.transport.self)
-}, 600_000)
+})

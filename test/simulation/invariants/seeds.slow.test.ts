@@ -9,19 +9,15 @@ const PER_TEST = 10
 
 describe('randomized networks under faults and attacks', () => {
   const firsts = Array.from({ length: SEEDS / PER_TEST }, (_, i) => 1 + i * PER_TEST)
-  it.each(firsts)(
-    `holds all invariants for ${PER_TEST} seeds from %i`,
-    async first => {
-      let ran = 0
-      await runSeeds({ first, count: PER_TEST }, ({ seed, violation }) => {
-        ran++
-        expect(violation, `npm run sim -- --seed ${seed} --trace`).toBeUndefined()
-        return true
-      })
-      expect(ran).toBe(PER_TEST)
-    },
-    600_000
-  )
+  it.each(firsts)(`holds all invariants for ${PER_TEST} seeds from %i`, async first => {
+    let ran = 0
+    await runSeeds({ first, count: PER_TEST }, ({ seed, violation }) => {
+      ran++
+      expect(violation, `npm run sim -- --seed ${seed} --trace`).toBeUndefined()
+      return true
+    })
+    expect(ran).toBe(PER_TEST)
+  })
 
   it('strikes no honest worker that crashed or opposed a coalition in a low-confidence job', async () => {
     for (const seed of [137, 436])

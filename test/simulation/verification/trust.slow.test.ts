@@ -291,7 +291,7 @@ it('cheating only while honest hosts rebid gets no wrong result accepted', () =>
     expect(net.wrong(ID)).toEqual([])
   }
   expect(timesAlone).toBeGreaterThan(3)
-}, 300_000)
+})
 
 it('colluders that stay idle while honest hosts run another job win at most one chunk', () => {
   const net = new SimulatedNetwork(1, { unchecked: true })
