@@ -97,10 +97,14 @@ describe.runIf(process.platform === 'linux')('an app that is given secrets', () 
     const app = await pushPython(api, 'app', script, { ...SECRETS, platform, manifest: m, files: { 'main.sh': SHELL } })
     const id = await submit(app)
     const whileRunning: string[] = []
-    await api.waitFor(id, job => {
-      whileRunning.push(...argumentsWith(KEY), ...argumentsWith(TOKEN))
-      return ended(job as { state: string })
-    })
+    await api.waitFor(
+      id,
+      job => {
+        whileRunning.push(...argumentsWith(KEY), ...argumentsWith(TOKEN))
+        return ended(job as { state: string })
+      },
+      180_000
+    )
     expect(whileRunning).toEqual([])
     expect(await resultText(id)).toBe(SECRETS_HASH)
     expect(await leaks()).toEqual([])
