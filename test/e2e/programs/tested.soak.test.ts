@@ -1,8 +1,9 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { until } from '../../support/command.ts'
 import { whyNoNetworks } from '../../support/netns.ts'
 import { UserMachines } from '../../support/user-machines.ts'
 import { expectRightChecks, FORGER, Lab } from './lab.ts'
-import { TESTED_PROGRAMS, UNREPEATABLE } from './programs.ts'
+import { type Program, TESTED_PROGRAMS, UNREPEATABLE } from './programs.ts'
 
 const hasNetworks = (await whyNoNetworks()) === undefined
 const LONG = { timeout: 1_800_000 }
@@ -17,6 +18,19 @@ describe.runIf(hasNetworks && process.arch === 'x64')("other people's programs, 
   afterAll(async () => await machines.close())
 
   const jobs = async () => (await lab.pool.json<{ jobs: object[] }>('job list')).jobs
+
+  /** Four short chunks may be done before the last volunteer has the image, so each fetches it first. */
+  async function distributeImage(program: Program): Promise<void> {
+    const { names } = lab.pool
+    const ready = new Set<string>()
+    // a reference run can decide the chunk while a volunteer is still fetching
+    await until(async () => {
+      const { code, stderr, paid } = await lab.run({ ...program, line: '-- echo ::: 1' }, `--replicas ${names.length}`)
+      expect(code, stderr).toBe(0)
+      for (const name of paid) ready.add(name)
+      return ready.size === names.length
+    }, LONG.timeout)
+  }
 
   it.for(UNREPEATABLE)('$name is told why it cannot repeat, before any volunteer works', LONG, async program => {
     const before = await jobs()
@@ -34,6 +48,7 @@ describe.runIf(hasNetworks && process.arch === 'x64')("other people's programs, 
       expect(tested.code, tested.stderr).toBe(0)
       expect(tested.line).toMatch(program.finds ?? /^nightshift map /)
       const pasted = { ...program, line: tested.line.replace(/^.*? --trust open /, '') }
+      await distributeImage(program)
       const honest = await lab.run(pasted)
       expect(honest, honest.stderr).toMatchObject({
         ...{ code: 0, struck: [], paid: lab.pool.names },
