@@ -23,8 +23,6 @@ print(*map(resource.getrlimit, (resource.RLIMIT_CORE, resource.RLIMIT_NOFILE, re
 // core_pattern is global to the host, so no test sets a handler.
 it.skipIf(CONTAINER_SKIP_REASON !== undefined || NO_PYTHON !== undefined)(
   'an app can change its rlimits except RLIMIT_CORE=1, which disables the host core handler',
-  // Loading the Python image can take minutes on a busy machine.
-  { timeout: 900_000 },
   async () => {
     const rig = await openRig()
     try {

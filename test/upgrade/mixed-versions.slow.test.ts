@@ -6,7 +6,6 @@ import { Internet } from '../support/netns.ts'
 import { LINE_BY_LINE, numberedLines, writeCopyApp } from './copy-app.ts'
 import { builtRelease, environmentIn, exec, mainOf, RELEASES, ROOT } from './releases.ts'
 
-const TIMEOUT_MS = 900_000
 /** Nodes of the first release speak another protocol. */
 const COMPATIBLE = RELEASES.slice(1)
 const INPUT = numberedLines('line', 6)
@@ -18,7 +17,7 @@ let hosts = 0
 beforeAll(async () => {
   dir = await mkdtemp(join(tmpdir(), 'nightshift-mixed-'))
   internet = await Internet.make()
-}, TIMEOUT_MS)
+})
 
 afterAll(async () => {
   await internet.close()
@@ -58,7 +57,6 @@ async function expectRemoteWork({ cwd, run }: Machine): Promise<void> {
 
 it.each(COMPATIBLE)(
   'an upgraded coordinator works with a worker of release $version, and resumes its map',
-  { timeout: TIMEOUT_MS },
   async ({ commit }) => {
     const [first, second] = [await machine('a', commit), await machine('a', commit)]
     await second.run(`join ${JSON.parse(await first.run('up --output json')).join.code}`)
@@ -81,7 +79,6 @@ it.each(COMPATIBLE)(
 
 it.each(COMPATIBLE)(
   'a new worker joins a coordinator of release $version, which serves both command lines',
-  { timeout: TIMEOUT_MS },
   async ({ commit }) => {
     const [first, second] = [await machine('b', commit), await machine('b', commit)]
     second.install()

@@ -11,7 +11,6 @@ import { VolunteerPool } from '../../support/volunteers.ts'
 import { exec, mainOf, ROOT } from '../../upgrade/releases.ts'
 
 const hasNetworks = (await whyNoNetworks()) === undefined
-const TIMEOUT_MS = 900_000
 
 /** The lab reaches no registry, so its cache gets the layers of an app with the page's requirements. */
 async function fillImageCache(machines: UserMachines): Promise<void> {
@@ -30,10 +29,10 @@ describe.runIf(hasNetworks && process.arch === 'x64')('a lab whose volunteers ha
     await fillImageCache(machines)
     pool = await VolunteerPool.start(machines)
     await pool.add(['native', 'nehalem', 'nehalem'])
-  }, TIMEOUT_MS)
+  })
   afterAll(async () => await machines.close())
 
-  it('gets what docs/lab.md shows', { timeout: TIMEOUT_MS }, async () => {
+  it('gets what docs/lab.md shows', async () => {
     const page = await readFile(join(ROOT, 'docs/lab.md'), 'utf8')
     await writeFile(machines.path('simulate.py'), /^```python\n(.*?)^```/ms.exec(page)?.[1] ?? '')
     const { printed } = await followTranscript(machines, page, {
@@ -46,7 +45,7 @@ describe.runIf(hasNetworks && process.arch === 'x64')('a lab whose volunteers ha
     expect((await pool.workers()).map(({ strikes }) => strikes)).toEqual([0, 0, 0])
   })
 
-  it('accepts the rounding of every volunteer with map --tolerance', { timeout: TIMEOUT_MS }, async () => {
+  it('accepts the rounding of every volunteer with map --tolerance', async () => {
     await pool.install('test/support/ensemble')
     // Only the older CPU has this variable.
     const line = 'echo {}.00${CPU_LEVEL:-0}00 | tee {}.csv'
