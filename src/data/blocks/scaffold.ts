@@ -1,14 +1,7 @@
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { localImageName } from '../../runtime/images/recipes/recipe.ts'
-import {
-  BLOCK_NAME_PATTERN,
-  type BlockKind,
-  type Manifest,
-  type Platform,
-  PLATFORMS,
-  type Template
-} from '../../model/block.ts'
+import { BLOCK_NAME_PATTERN, type BlockKind, type Platform, PLATFORMS, type Template } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { addFile } from '../../fs/replace-file.ts'
 import type { ExampleChunk } from './block-directory.ts'
@@ -112,7 +105,7 @@ function filesOf(kind: BlockKind, { name, platform, requirements }: ScaffoldOpti
             ? { container: 'python:3.13-slim', allow_wasm: true }
             : {},
       device_requirements: { min_cpu: 1, min_memory: 0.5 },
-      ...(kind === 'app' ? determinismOn(platform) : {})
+      ...(kind === 'app' ? { determinism: 'bitwise' } : {})
     }),
     // Open, so that a rewritten script accepts its own parameters.
     'schema.json': json({
@@ -201,11 +194,6 @@ Counts lines and words of a text, one chunk per task.
   randomness (\`$CHUNK_SEED\` is a seed) and the order of a set out of the results.
   \`nightshift app test ${name} --repeat 3\` shows what differs, and proposes a setting.
 `
-}
-
-/** Native numeric code rounds differently from one CPU to the next. WebAssembly does not. */
-function determinismOn(platform: string | undefined): Pick<Manifest, 'determinism'> {
-  return { determinism: platform === 'docker' ? 'fuzzy' : 'bitwise' }
 }
 
 const PARTITIONER: Skeleton = {
