@@ -5,6 +5,9 @@
 # launcher.ts. When its input closes it kills the running command, so none outlives the worker.
 use strict;
 use warnings;
+use feature 'signatures';
+# They were experimental before Perl 5.36.
+no warnings 'experimental::signatures';
 
 # The numbers of system calls, and the marks of observer/filter.ts. There are none except on Linux.
 my %constant = @ARGV;
@@ -20,14 +23,14 @@ my ($child, $killed, $reaps, $root, $observer, $has_report, @observed, %limits);
 my $is_persistent = $ENV{PERSISTENT};
 $0 = 'nightshift-launcher';
 
-sub names {
-  opendir(my $dir, $_[0]) or return;
+sub names($path) {
+  opendir(my $dir, $path) or return;
   grep { $_ ne '.' && $_ ne '..' } readdir $dir;
 }
 
-sub slurp {
-  sysopen(my $file, $_[0], $constant{own_open} // 0) or return '';
-  local $/;
+sub slurp($path) {
+  sysopen(my $file, $path, $constant{own_open} // 0) or return '';
+  local $/ = undef;
   <$file> // '';
 }
 
@@ -63,10 +66,10 @@ sub descendants {
   @found[1 .. $#found];
 }
 
-sub signal_all {
+sub signal_all($signal) {
   return if !$child;
-  $killed = 1 if $_[0] eq 'KILL';
-  kill $_[0], (grep { getpgrp($_) != $child } descendants()), -$child;
+  $killed = 1 if $signal eq 'KILL';
+  kill $signal, (grep { getpgrp($_) != $child } descendants()), -$child;
 }
 
 sub quit {
@@ -79,8 +82,7 @@ $SIG{$_} = \&quit for qw(PIPE TERM HUP INT);
 # Interrupts select.
 $SIG{CHLD} = sub { };
 
-sub write_all {
-  my ($to, $bytes) = @_;
+sub write_all($to, $bytes) {
   while (length $bytes) {
     my $count = syswrite $to, $bytes;
     quit() if !defined $count && $! != $EINTR;
@@ -88,10 +90,11 @@ sub write_all {
   }
 }
 
-sub reply { write_all(\*STDOUT, pack 'a N/a*', @_) }
+sub reply($letter, $payload) {
+  write_all(\*STDOUT, pack 'a N/a*', $letter, $payload);
+}
 
-sub take {
-  my ($from, $size) = @_;
+sub take($from, $size) {
   my $bytes = '';
   while (length $bytes < $size) {
     my $count = sysread $from, $bytes, $size - length $bytes, length $bytes;
@@ -100,8 +103,8 @@ sub take {
   $bytes;
 }
 
-sub set_env {
-  for (@_) {
+sub set_env(@assignments) {
+  for (@assignments) {
     my ($name, $value) = split /=/, $_, 2;
     $ENV{$name} = $value;
   }
@@ -109,8 +112,7 @@ sub set_env {
 
 # Splits this process in two: the parent becomes the observer, and the child goes on as the launcher. Returns false if
 # the kernel does not allow it.
-sub observe {
-  my ($source, $hex, $watched, @directories) = @_;
+sub observe($source, $hex, $watched, @directories) {
   return 0 if syscall($constant{process_vm_readv}, $$ + 0, 0, 0, 0, 0, 0) < 0;
   # The kernels that lack openat2 cannot let an observed call go on either.
   my ($path, $how) = ('/', "\0" x $constant{own_how_bytes});
@@ -136,9 +138,10 @@ sub observe {
   }
   close $observer;
   $0 = 'nightshift-observer';
-  eval $source or die $@;
-  !$root or chroot $root or die "cannot enter the view: $!\n";
-  Observer::run($listener, $launcher, $pid, \%constant, $is_killable, $watched, @directories);
+  # The sandbox may hide the installation, so the observer comes as text.
+  eval $source or die $@;    ## no critic (ProhibitStringyEval)
+  chroot $root or die "cannot enter the view: $!\n" if $root;
+  Observer::run([$listener, $launcher, $pid], \%constant, $is_killable, $watched, @directories);
   waitpid $pid, 0;
   exit($? & 127 ? 128 + ($? & 127) : $? >> 8);
 }
@@ -156,8 +159,7 @@ sub take_observed {
 }
 
 # Returns the observer's messages up to its report. The last report of a command is asked for by an observed call.
-sub take_report {
-  my ($goes_on) = @_;
+sub take_report($goes_on) {
   if ($goes_on) {
     write_all($observer, pack 'Q C', 0, 0);
   } else {
@@ -168,18 +170,20 @@ sub take_report {
   $messages;
 }
 
-sub is_readable {
-  vec(my $ready = '', fileno $_[0], 1) = 1;
+sub is_readable($handle) {
+  vec(my $ready = '', fileno $handle, 1) = 1;
   select($ready, undef, undef, 0) != 0;
 }
 
 # The kernel ignores the upper half of a descriptor, where the mark for the observer's filter goes.
 sub own_cwd { $constant{own_open} << 32 | $AT_FDCWD }
 
-sub unlink_unobserved { $observer ? syscall($constant{unlinkat}, own_cwd(), "$_[0]", 0) == 0 : unlink $_[0] }
+sub unlink_unobserved($path) {
+  $observer ? syscall($constant{unlinkat}, own_cwd(), "$path", 0) == 0 : unlink $path;
+}
 
-sub remove {
-  for my $path (@_) {
+sub remove(@paths) {
+  for my $path (@paths) {
     next if unlink_unobserved($path) or $! == $ENOENT;
     remove(map { "$path/$_" } names($path));
     rmdir $path or die "cannot remove $path: $!\n";
@@ -187,8 +191,7 @@ sub remove {
 }
 
 # Removes paths through an overlay. Returns the first one that is not gone from the upper layer, such as a whiteout.
-sub undo {
-  my ($merged, $upper, @paths) = @_;
+sub undo($merged, $upper, @paths) {
   for (@paths) {
     my $is_removed = unlink_unobserved("$merged/$_") || rmdir "$merged/$_";
     return $_ if !$is_removed || lstat "$upper/$_";
@@ -197,8 +200,7 @@ sub undo {
 }
 
 # Creates an entry of a checkpoint as the command would have. The source of a symlink is its target.
-sub place {
-  my ($kind, $source, $path, $mode, $mtime) = @_;
+sub place($kind, $source, $path, $mode, $mtime) {
   if ($kind eq 'directory') {
     -d $path or mkdir $path or die "cannot create $path: $!\n";
     return;
@@ -222,8 +224,7 @@ sub place {
 }
 
 # The extended attributes below a directory, as a path and a name each. Python's caches are large and never have any.
-sub xattrs {
-  my ($root, $relative) = @_;
+sub xattrs($root, $relative) {
   map {
     my $path = "$relative$_";
     my $list = "\0" x 4096;
@@ -247,8 +248,7 @@ sub children_cpu_ms {
   int(($seconds[2] + $seconds[3]) * 1000 + 0.5);
 }
 
-sub read_if_ready {
-  my ($pipes, $name, $ready) = @_;
+sub read_if_ready($pipes, $name, $ready) {
   return '' if !$pipes->{$name} || !vec $ready, fileno $pipes->{$name}, 1;
   my $size = sysread $pipes->{$name}, my $bytes, 65536;
   delete $pipes->{$name} if defined $size && !$size;
@@ -256,8 +256,7 @@ sub read_if_ready {
 }
 
 # Output that was written before a frame is passed on before it, so that it counts for the right request.
-sub forward {
-  my ($pipes, $ready) = @_;
+sub forward($pipes, $ready) {
   my $frames = read_if_ready($pipes, 'f', $ready);
   while (length $frames) {
     vec($ready, fileno $_, 1) = 1 for values %$pipes;
@@ -271,15 +270,13 @@ sub forward {
   reply('f', $frames) if length $frames;
 }
 
-sub fail_start {
-  my ($code, $message) = @_;
+sub fail_start($code, $message) {
   print STDERR "$message\n";
   exit $code;
 }
 
-sub become_command {
-  my ($cwd, @argv) = @_;
-  !$root or chroot $root or fail_start(126, "cannot enter the view: $!");
+sub become_command($cwd, @argv) {
+  chroot $root or fail_start(126, "cannot enter the view: $!") if $root;
   chdir $cwd or fail_start(126, "$cwd: $!");
   lstat "$_/" . canary() for @observed;
   syscall $constant{prlimit64}, 0, $_ + 0, $limits{$_}, 0 for keys %limits;
@@ -291,11 +288,11 @@ sub become_command {
   fail_start(127, "$argv[0]: " . ($argv[0] =~ m{/} ? $! : 'command not found'));
 }
 
-sub run {
-  my ($cwd, $stdin, $variables, @argv) = @_;
+sub run($cwd, $stdin, $variables, @argv) {
   my @env = splice @argv, 0, $variables;
   sysopen(my $in, $stdin, $constant{own_open} // 0) or die "cannot open $stdin: $!\n";
-  pipe(my $out, my $child_out) && pipe(my $err, my $child_err) or die "pipe: $!\n";
+  pipe(my $out, my $child_out) or die "pipe: $!\n";
+  pipe(my $err, my $child_err) or die "pipe: $!\n";
   my ($frames, $child_frames);
   pipe($frames, $child_frames) or die "pipe: $!\n" if $is_persistent;
   my $cpu_before = children_cpu_ms();
@@ -353,18 +350,18 @@ my %requests = (
   place => \&place,
   ping => sub { reply('r', '') },
   pids => sub { reply('p', join ' ', descendants()) if $child },
-  observe => sub { reply('r', observe(@_)) },
+  observe => sub (@settings) { reply('r', observe(@settings)) },
   report => sub {
     write_all(\*STDOUT, take_report(1)) if $observer;
     reply('r', '');
   },
-  resume => sub { write_all($observer, pack 'Q C', @_) },
-  limit => sub { $limits{ $_[0] } = pack 'q q', @_[1, 2] },
-  env => sub {
-    umask shift;
-    setpriority 0, 0, shift;
+  resume => sub ($id, $answer) { write_all($observer, pack 'Q C', $id, $answer) },
+  limit => sub ($resource, $soft, $hard) { $limits{$resource} = pack 'q q', $soft, $hard },
+  env => sub ($mask, $niceness, @assignments) {
+    umask $mask;
+    setpriority 0, 0, $niceness;
     %ENV = ();
-    set_env(@_);
+    set_env(@assignments);
   },
   reap => sub {
     $reaps = 1;
@@ -375,21 +372,22 @@ my %requests = (
     # Commands must not inherit the capabilities.
     syscall($PRCTL, $PR_CAP_AMBIENT, $PR_CAP_AMBIENT_CLEAR_ALL, 0, 0, 0) == 0 or die "prctl: $!\n";
   },
-  mount => sub {
-    my ($type, $target, $flags, $options) = @_;
+  mount => sub ($type, $target, $flags, $options) {
     syscall($MOUNT, $type, $target, $type, $flags + 0, $options) == 0 or die "cannot mount $type on $target: $!\n";
   },
-  umount => sub { syscall($UMOUNT, $_[0], $MNT_DETACH) == 0 or die "cannot unmount $_[0]: $!\n" },
-  xattrs => sub { reply('r', join "\0", xattrs($_[0], '')) },
-  setxattr => sub {
+  umount => sub ($target) { syscall($UMOUNT, $target, $MNT_DETACH) == 0 or die "cannot unmount $target: $!\n" },
+  xattrs => sub ($directory) { reply('r', join "\0", xattrs($directory, '')) },
+  setxattr => sub ($path) {
     my ($name, $value) = ('user.nightshift', '1');
-    syscall($LSETXATTR, $_[0], $name, $value, 1, 0) == 0 or die "the data directory has no extended attributes: $!\n";
+    syscall($LSETXATTR, $path, $name, $value, 1, 0) == 0 or die "the data directory has no extended attributes: $!\n";
   },
-  whiteout => sub { syscall($constant{mknodat}, $AT_FDCWD, $_[0], $S_IFCHR, 0) == 0 or die "mknod $_[0]: $!\n" },
-  undo => sub { reply('r', undo(@_)) },
-  chroot => sub { $root = $_[0] },
+  whiteout => sub ($path) {
+    syscall($constant{mknodat}, $AT_FDCWD, $path, $S_IFCHR, 0) == 0 or die "mknod $path: $!\n";
+  },
+  undo => sub (@layers_and_paths) { reply('r', undo(@layers_and_paths)) },
+  chroot => sub ($path) { $root = $path },
   held => sub { reply('r', join "\0", held()) },
-  read => sub { reply('r', slurp($_[0])) },
+  read => sub ($path) { reply('r', slurp($path)) },
 );
 
 sub serve {

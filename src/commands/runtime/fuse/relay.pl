@@ -2,6 +2,9 @@
 # Requests go to standard output and replies come from standard input. It ends when its input closes.
 use strict;
 use warnings;
+use feature 'signatures';
+# They were experimental before Perl 5.36.
+no warnings 'experimental::signatures';
 
 my ($MOUNT, $target, $flags) = @ARGV;
 my ($O_RDWR_NONBLOCK, $ENODEV, $EINTR, $ENOTTY, $FUSE_IOCTL) = (2 | 0x800, 19, 4, 25, 39);
@@ -19,8 +22,7 @@ my ($type, $options) = ('fuse', 'rootmode=40000,user_id=0,group_id=0,allow_other
 syscall($MOUNT, $type, $target, $type, $flags + 0, $options) == 0 or die "cannot mount a FUSE file system: $!\n";
 
 # Passes on the complete messages that can be read now, and returns their number.
-sub relay {
-  my ($from, $unread) = @_;
+sub relay($from, $unread) {
   my $size = sysread $from, $$unread, 1 << 20, length $$unread;
   exit if defined $size ? !$size : $! != $EINTR;
   my $count = 0;

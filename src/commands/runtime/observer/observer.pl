@@ -11,6 +11,9 @@
 package Observer;
 use strict;
 use warnings;
+use feature 'signatures';
+# They were experimental before Perl 5.36.
+no warnings 'experimental::signatures';
 
 my ($RECEIVE, $SEND, $SET_FLAGS, $CONTINUE, $SYNC_WAKE_UP) = (0xc0502100, 0xc0182101, 0x40082104, 1, 1);
 my ($O_WRONLY, $O_RDWR, $O_CREAT, $O_NOCTTY, $O_TRUNC, $O_APPEND) = (1, 2, 0x40, 0x100, 0x200, 0x400);
@@ -34,34 +37,30 @@ my ($listener, $launcher, $launcher_pid, $recorded, $watched, %constant);
 # The state of the current command.
 my (%files, %unrecorded, %locks, %waiting, %permitted, %own_sockets, %watches, $inotify, $is_active);
 
-sub tell_worker {
-  my ($letter, @fields) = @_;
+sub tell_worker($letter, @fields) {
   main::write_all($launcher, pack 'a N/a*', $letter, join "\0", @fields);
 }
 
-sub resume {
-  my $response = pack 'Q q l L', $_[0], 0, 0, $CONTINUE;
+sub resume($id) {
+  my $response = pack 'Q q l L', $id, 0, 0, $CONTINUE;
   # It fails if the process has been killed meanwhile.
   ioctl $listener, $SEND, $response;
 }
 
-sub read_memory {
-  my ($pid, $address, $size) = @_;
+sub read_memory($pid, $address, $size) {
   my $bytes = "\0" x $size;
   my ($local, $remote) = (pack('P Q', $bytes, $size), pack('Q Q', $address, $size));
   my $count = syscall $constant{process_vm_readv}, $pid, $local, 1, $remote, 1, 0;
   substr $bytes, 0, $count < 0 ? 0 : $count;
 }
 
-sub descriptor_path {
-  my ($pid, $argument) = @_;
+sub descriptor_path($pid, $argument) {
   my $fd = unpack 'l', pack 'L', $argument & 0xffffffff;
   $fd == $AT_FDCWD ? "/proc/$pid/cwd" : "/proc/$pid/fd/$fd";
 }
 
 # A path argument, spelled so that it leads this process to the same file.
-sub path_at {
-  my ($pid, $directory, $address) = @_;
+sub path_at($pid, $directory, $address) {
   my $bytes = read_memory($pid, $address, $SHORT_PATH_BYTES);
   $bytes = read_memory($pid, $address, $PATH_MAX) if index($bytes, "\0") < 0;
   my $path = unpack 'Z*', $bytes;
@@ -73,8 +72,7 @@ sub path_at {
 
 # Tracing stat would be slow, and a signal could make it fail. But a command starts with an empty directory cache, so
 # a name is in there only if the command has looked it up.
-sub was_looked_up {
-  my ($directory, $name) = @_;
+sub was_looked_up($directory, $name) {
   my $how = pack "a$constant{own_how_bytes}", pack 'Q3', $O_PATH | $constant{no_follow}, 0, $RESOLVE_CACHED;
   for (1 .. $CACHED_LOOKUP_TRIES) {
     my $fd = syscall $constant{openat2}, $directory, "$name", $how, length $how;
@@ -86,8 +84,8 @@ sub was_looked_up {
 }
 
 # Each command starts by looking up a canary. Once the kernel has dropped that name, it may have dropped others.
-sub has_forgotten_lookups {
-  my ($top) = $_[0] =~ $recorded;
+sub has_forgotten_lookups($path) {
+  my ($top) = $path =~ $recorded;
   my $directory = syscall $constant{openat}, $AT_FDCWD, "$top", $O_PATH;
   my $is_cached = was_looked_up($directory, main::canary());
   syscall $constant{close}, $directory;
@@ -95,8 +93,7 @@ sub has_forgotten_lookups {
 }
 
 # The type, size and modification time in milliseconds.
-sub inspect {
-  my ($directory, $name) = @_;
+sub inspect($directory, $name) {
   my $stats = "\0" x 256;
   return (0, -1, 0) if syscall($constant{statx}, $directory, "$name", $AT_SYMLINK_NOFOLLOW, $STATX_BASIC_STATS, $stats);
   my ($mode, $size, $seconds, $nanoseconds) = unpack '@28 S @40 Q @112 q L', $stats;
@@ -104,8 +101,7 @@ sub inspect {
 }
 
 # The real path of a file, and its state before the call.
-sub locate {
-  my ($path, $follows) = @_;
+sub locate($path, $follows) {
   for (1 .. $MAX_SYMLINK_DEPTH) {
     my ($parent, $name) = $path =~ m{^(.*/)([^/]+)/*\z}s or return;
     my $directory = syscall $constant{openat}, $AT_FDCWD, $parent, $O_PATH;
@@ -121,15 +117,13 @@ sub locate {
 }
 
 # Copies the file up first, after which nobody else can change its size.
-sub size_before_append {
-  my ($path, $size) = @_;
+sub size_before_append($path, $size) {
   sysopen(my $file, $path, $O_WRONLY | $O_APPEND | $constant{own_open}) or return $size;
   (stat $file)[7];
 }
 
 # Creates a file as the waiting call is about to, so that it can be watched.
-sub create_for {
-  my ($path, $pid, $flags, $mode) = @_;
+sub create_for($path, $pid, $flags, $mode) {
   my $parent_mode = (stat $path =~ s{[^/]*\z}{}r)[2] // 0;
   return if ($flags & ($O_CREAT | $O_EXCL)) != $O_CREAT || !($mode & $parent_mode & 0200);
   my ($mask) = main::slurp("/proc/$pid/status") =~ /^Umask:\s*(\d+)/m or return;
@@ -137,12 +131,14 @@ sub create_for {
   sysopen my $file, $path, $O_WRONLY | $O_CREAT | $constant{own_open}, $mode & 07777;
 }
 
-sub has_call { grep { $_ eq $_[1] } @{ $_[0]{calls} } }
-sub add_call { !has_call(@_) && push @{ $_[0]{calls} }, $_[1] }
+# Returns false if the file has had such a call before.
+sub add_call($file, $call) {
+  return 0 if grep { $_ eq $call } @{ $file->{calls} };
+  push @{ $file->{calls} }, $call;
+}
 
 # Notices reads that no observed call announces.
-sub watch_reads {
-  my ($path) = @_;
+sub watch_reads($path) {
   if (!$inotify) {
     my $fd = syscall $constant{inotify_init1}, $O_NONBLOCK;
     open $inotify, '<&=', $fd if $fd >= 0;
@@ -156,8 +152,7 @@ sub watch_reads {
 }
 
 # Records a `FileCall` of file-accesses.ts, or a `mkdir`. Returns the real path and its type, if that is recorded.
-sub note {
-  my ($call, $given, $follows, @opening) = @_;
+sub note($call, $given, $follows, @opening) {
   return if $given eq '' || $call eq 'read' && ($unrecorded{$given} || $given =~ $MODULE);
   my ($path, $was_checked, $type, $size, $modified) = locate($given, $follows) or return;
   if ($path !~ $recorded) {
@@ -184,10 +179,11 @@ sub note {
   watch_reads($path);
 }
 
-sub program { main::slurp("/proc/$_[0]/comm") =~ s/\n//r }
+sub program($pid) {
+  main::slurp("/proc/$pid/comm") =~ s/\n//r;
+}
 
-sub on_open {
-  my ($pid, $path, $flags, $mode) = @_;
+sub on_open($pid, $path, $flags = undef, $mode = undef) {
   # flock(1) opens its file in this way, and does not read it.
   return if !defined $flags || ($flags & ($O_WRONLY | $O_RDWR | $O_CREAT | $O_TRUNC)) == $O_CREAT && $flags & $O_NOCTTY;
   # touch(1) writes nothing, which is an empty append. tar opens its files with the same flags.
@@ -202,12 +198,13 @@ sub on_open {
   note($call, $path, 1, $pid, $flags, $mode);
 }
 
-sub own_rename { syscall($constant{renameat2}, main::own_cwd(), "$_[0]", $AT_FDCWD, "$_[1]", 0) == 0 }
+sub own_rename($from, $to) {
+  syscall($constant{renameat2}, main::own_cwd(), "$from", $AT_FDCWD, "$to", 0) == 0;
+}
 
 # An overlay renames only directories that the command has made, so this rebuilds others entry by entry, as mv does.
 # It moves all or nothing.
-sub move_tree {
-  my ($from, $to) = @_;
+sub move_tree($from, $to) {
   return 1 if own_rename($from, $to);
   my $stats = "\0" x 256;
   return 0 if $! != $EXDEV || syscall $constant{statx}, $AT_FDCWD, "$from", 0, $STATX_BASIC_STATS, $stats;
@@ -229,8 +226,7 @@ sub move_tree {
   1;
 }
 
-sub on_rename {
-  my ($from, $to, $flags) = @_;
+sub on_rename($from, $to, $flags) {
   note('replace', $to, 0) if !($flags & $RENAME_EXCHANGE);
   for my $given ($from, $flags & $RENAME_EXCHANGE ? $to : ()) {
     my ($path, $type) = note('move', $given, 0);
@@ -240,8 +236,8 @@ sub on_rename {
   }
 }
 
-sub is_held {
-  my $file = $_[0]{file} or return 1;
+sub is_held($lock) {
+  my $file = $lock->{file} or return 1;
   flock $file, $LOCK_SH_NB or return 1;
   flock $file, $LOCK_UN;
   my $range = pack 's x30', $F_WRLCK;
@@ -251,20 +247,19 @@ sub is_held {
 sub now { (split ' ', main::slurp('/proc/uptime'))[0] // time }
 
 # The state of a thread and its CPU time in ticks. Empty once it has ended.
-sub thread_status {
-  my @fields = split ' ', main::slurp("/proc/$_[0]/task/$_[0]/stat") =~ s/.*\)//sr;
+sub thread_status($pid) {
+  my @fields = split ' ', main::slurp("/proc/$pid/task/$pid/stat") =~ s/.*\)//sr;
   @fields ? ($fields[0], $fields[11] + $fields[12]) : ();
 }
 
 # On a busy machine, a thread that was allowed to take a lock may wait long for a CPU.
-sub may_yet_take {
-  my ($pid, $ticks_before) = @{ $_[0]{taker} };
+sub may_yet_take($lock) {
+  my ($pid, $ticks_before) = @{ $lock->{taker} };
   my ($state, $ticks) = thread_status($pid) or return 0;
   $state =~ /[RD]/ && $ticks <= ($ticks_before // 0) + 2;
 }
 
-sub on_lock {
-  my ($id, $pid, $fd) = @_;
+sub on_lock($id, $pid, $fd, @) {
   my $descriptor = descriptor_path($pid, $fd);
   my $path = readlink($descriptor) // return;
   return if !-f $descriptor && !-d _;
@@ -274,7 +269,7 @@ sub on_lock {
     @{ $locks{$path} }{qw(since taker)} = (now(), $taker);
     return;
   }
-  $waiting{$id} = sub {
+  $waiting{$id} = sub ($) {
     my $is_open = sysopen my $file, $descriptor, $constant{own_open};
     $locks{$path} //= { file => $is_open && $file, since => now(), taker => $taker, has_changes => $watched eq 'none' };
   };
@@ -291,30 +286,26 @@ sub release_locks {
   }
 }
 
-sub address_at {
-  my ($pid, $pointer, $size) = @_;
+sub address_at($pid, $pointer, $size) {
   $size &= 0xffffffff;
   read_memory($pid, $pointer, $size > $MAX_ADDRESS_BYTES ? $MAX_ADDRESS_BYTES : $size);
 }
 
 # The real path of a Unix socket, or its abstract name with the NUL in front.
-sub socket_name {
-  my ($pid, $address) = @_;
+sub socket_name($pid, $address) {
   my $name = substr $address, 2;
   return $name if $name =~ /^\0/;
   $name = unpack 'Z*', $name;
   (locate($name =~ m{^/} ? $name : "/proc/$pid/cwd/$name", 1))[0] // '';
 }
 
-sub on_bind {
-  my ($pid, $fd, $address) = @_;
+sub on_bind($pid, $fd, $address) {
   my $is_unix = (unpack('S', $address) // 0) == $AF_UNIX;
   $own_sockets{ $is_unix ? socket_name($pid, $address) : readlink(descriptor_path($pid, $fd)) // '' } = 1;
 }
 
 # An address that cannot be read is empty, and is left to the worker like any other.
-sub on_connect {
-  my ($id, $pid, $address) = @_;
+sub on_connect($id, $pid, $address) {
   return if $permitted{$address};
   my $family = unpack 'S', "$address\0\0";
   if ($family == $AF_UNIX) {
@@ -322,40 +313,50 @@ sub on_connect {
     return if $own_sockets{$name} || $name !~ /^\0/ && !-S $name;
   }
   return if length $address && !grep { $family == $_ } $AF_UNIX, $AF_INET, $AF_INET6;
-  $waiting{$id} = sub { $permitted{$address} = $_[0] };
+  $waiting{$id} = sub ($is_final) { $permitted{$address} = $is_final };
   my @inodes = map { /^socket:\[(\d+)/ } keys %own_sockets;
   tell_worker('q', $id, 'connect', unpack('H*', $address), $pid, program($pid), @inodes);
 }
 
-sub on_message {
-  my ($id, $pid, undef, $header) = @_;
+sub on_message($id, $pid, $, $header, @) {
   my ($pointer, $size) = unpack 'Q L', read_memory($pid, $header, 12);
   on_connect($id, $pid, address_at($pid, $pointer, $size)) if $pointer && $size;
 }
 
-sub on_fcntl {
-  my ($id, $pid, $fd, undef, $range) = @_;
+sub on_fcntl($id, $pid, $fd, $, $range, @) {
   on_lock($id, $pid, $fd) if read_memory($pid, $range, 2) eq pack 's', $F_WRLCK;
+}
+
+sub on_truncate($path, $length) {
+  note($length ? 'write' : 'replace', $path, 1);
+}
+
+sub on_renameat($, $pid, $from_directory, $from, $to_directory, $to, $flags, @) {
+  on_rename(path_at($pid, $from_directory, $from), path_at($pid, $to_directory, $to), $flags);
 }
 
 # Each gets the id of the notification, the thread, and the call's arguments.
 my %handlers = (
-  open      => sub { on_open($_[1], path_at($_[1], $AT_FDCWD, $_[2]), @_[3, 4]) },
-  creat     => sub { on_open($_[1], path_at($_[1], $AT_FDCWD, $_[2]), $O_TRUNC) },
-  openat    => sub { on_open($_[1], path_at(@_[1, 2, 3]), @_[4, 5]) },
-  openat2   => sub { on_open($_[1], path_at(@_[1, 2, 3]), unpack 'Q2', read_memory(@_[1, 4], 16)) },
-  truncate  => sub { note($_[3] ? 'write' : 'replace', path_at($_[1], $AT_FDCWD, $_[2]), 1) },
-  ftruncate => sub { note($_[3] ? 'write' : 'replace', descriptor_path(@_[1, 2]), 1) },
-  rename    => sub { on_rename(path_at($_[1], $AT_FDCWD, $_[2]), path_at($_[1], $AT_FDCWD, $_[3]), 0) },
-  renameat  => sub { on_rename(path_at(@_[1, 2, 3]), path_at(@_[1, 4, 5]), 0) },
-  renameat2 => sub { on_rename(path_at(@_[1, 2, 3]), path_at(@_[1, 4, 5]), $_[6]) },
-  unlink    => sub { note('replace', path_at($_[1], $AT_FDCWD, $_[2]), 0) },
-  unlinkat  => sub { note('replace', path_at(@_[1, 2, 3]), 0) },
-  mkdir     => sub { note('mkdir', path_at($_[1], $AT_FDCWD, $_[2]), 0) if %locks },
-  mkdirat   => sub { note('mkdir', path_at(@_[1, 2, 3]), 0) if %locks },
-  bind      => sub { on_bind(@_[1, 2], address_at(@_[1, 3, 4])) },
-  connect   => sub { on_connect(@_[0, 1], address_at(@_[1, 3, 4])) },
-  sendto    => sub { on_connect(@_[0, 1], address_at(@_[1, 6, 7])) },
+  open    => sub ($, $pid, $path, $flags, $mode, @) { on_open($pid, path_at($pid, $AT_FDCWD, $path), $flags, $mode) },
+  creat   => sub ($, $pid, $path, @) { on_open($pid, path_at($pid, $AT_FDCWD, $path), $O_TRUNC) },
+  openat  => sub ($, $pid, $at, $path, $flags, $mode, @) { on_open($pid, path_at($pid, $at, $path), $flags, $mode) },
+  openat2 => sub ($, $pid, $at, $path, $how, @) {
+    on_open($pid, path_at($pid, $at, $path), unpack 'Q2', read_memory($pid, $how, 16));
+  },
+  truncate  => sub ($, $pid, $path, $length, @) { on_truncate(path_at($pid, $AT_FDCWD, $path), $length) },
+  ftruncate => sub ($, $pid, $fd, $length, @) { on_truncate(descriptor_path($pid, $fd), $length) },
+  rename    => sub ($id, $pid, $from, $to, @) { on_renameat($id, $pid, $AT_FDCWD, $from, $AT_FDCWD, $to, 0) },
+  renameat  => sub ($id, $pid, $from_at, $from, $to_at, $to, @) {
+    on_renameat($id, $pid, $from_at, $from, $to_at, $to, 0);
+  },
+  renameat2 => \&on_renameat,
+  unlink    => sub ($, $pid, $path, @) { note('replace', path_at($pid, $AT_FDCWD, $path), 0) },
+  unlinkat  => sub ($, $pid, $at, $path, @) { note('replace', path_at($pid, $at, $path), 0) },
+  mkdir     => sub ($, $pid, $path, @) { note('mkdir', path_at($pid, $AT_FDCWD, $path), 0) if %locks },
+  mkdirat   => sub ($, $pid, $at, $path, @) { note('mkdir', path_at($pid, $at, $path), 0) if %locks },
+  bind      => sub ($, $pid, $fd, $address, $size, @) { on_bind($pid, $fd, address_at($pid, $address, $size)) },
+  connect   => sub ($id, $pid, $, $address, $size, @) { on_connect($id, $pid, address_at($pid, $address, $size)) },
+  sendto    => sub ($id, $pid, $, $, $, $, $to, $size) { on_connect($id, $pid, address_at($pid, $to, $size)) },
   sendmsg   => \&on_message,
   sendmmsg  => \&on_message,
   flock     => \&on_lock,
@@ -395,8 +396,9 @@ sub serve_launcher {
 # Until a call is received here, a signal makes it fail with EINTR, unless the handler has SA_RESTART. Nothing prevents
 # that, but the kernel numbers the calls, so it leaves a gap. The launcher ends a command with a `bind`, which shows a
 # gap at the end too.
-sub run {
-  ($listener, $launcher, $launcher_pid, my $constants, my $is_killable, $watched, my @directories) = @_;
+sub run($handles, $constants, $is_killable, $scope, @directories) {
+  ($listener, $launcher, $launcher_pid) = @$handles;
+  $watched = $scope;
   %constant = %$constants;
   my $alternatives = join '|', map { quotemeta } @directories;
   $recorded = qr{^($alternatives)/};
