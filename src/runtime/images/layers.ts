@@ -5,8 +5,8 @@ import { pipeline } from 'node:stream/promises'
 import zlib from 'node:zlib'
 import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
 import type { ImagePart } from '../../model/machine.ts'
+import { zstdDecoder } from '../../util/zstd.ts'
 import { countStreamMemory } from './memory-budget.ts'
-import { multiFrameDecoder } from './zstd-frames.ts'
 
 /** Remaining quota for one image's uncompressed layers. */
 interface Allowance {
@@ -71,7 +71,8 @@ class DiffIdVerifier {
     if (this.#error !== undefined) throw this.#error
     // The decompressor has ended, so trailing data would accumulate in memory.
     if ((this.#input as { readableEnded?: boolean }).readableEnded === true) throw trailingDataError()
-    if (!this.#input.write(bytes)) await Promise.race([once(this.#input, 'drain'), this.#done])
+    // After an error, `#done` records it with the right code.
+    if (!this.#input.write(bytes)) await Promise.race([once(this.#input, 'drain').catch(() => this.#done), this.#done])
     if (this.#error !== undefined) throw this.#error as Error
   }
 
@@ -122,8 +123,7 @@ const WINDOW_BITS = 25
 export function decompressor(head: Uint8Array): (NodeJS.ReadWriteStream & Writable) | undefined {
   if (head[0] === 0x1f && head[1] === 0x8b) return zlib.createGunzip()
   if (head[0] !== 0x28 || head[1] !== 0xb5 || head[2] !== 0x2f || head[3] !== 0xfd) return undefined
-  const params = { [zlib.constants.ZSTD_d_windowLogMax]: WINDOW_BITS }
-  const inflate = multiFrameDecoder(() => zlib.createZstdDecompress({ params }))
+  const inflate = zstdDecoder(WINDOW_BITS)
   countStreamMemory(inflate, 2 ** WINDOW_BITS)
   return inflate
 }
