@@ -2,6 +2,7 @@ import { readFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 import ignore, { type Ignore } from 'ignore'
 import { tryStat } from './entries.ts'
+import { markedEncoding } from '../util/decode-text.ts'
 import { osPath } from '../util/os-string.ts'
 import type { RootedDir, TreeEntry } from './rooted-dir.ts'
 
@@ -61,9 +62,8 @@ export function readIgnoreRules(
 function readText(file: string): string {
   try {
     const bytes = readFileSync(osPath(file))
-    // PowerShell redirects to UTF-16.
-    const encoding = bytes[0] === 0xff ? 'utf-16le' : bytes[0] === 0xfe ? 'utf-16be' : 'utf-8'
-    return new TextDecoder(encoding).decode(bytes).replaceAll(/\r\n?/g, '\n')
+    // Not fatal: a comment in another encoding must not switch off the rules.
+    return new TextDecoder(markedEncoding(bytes)).decode(bytes).replaceAll(/\r\n?/g, '\n')
   } catch {
     // Git skips an unreadable ignore file too.
     return ''

@@ -1,10 +1,10 @@
-import { readFile } from 'node:fs/promises'
 import type { Command } from 'commander'
 import type { PageStatus } from '../../api/routes/page.ts'
 import { bundleNameIn } from '../../cluster/bundle/archive.ts'
 import { sha256Of } from '../../fs/file-hash.ts'
 import { fileBytes } from '../../fs/read-file.ts'
-import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { readUserTextFile } from '../../fs/read-text.ts'
+import { NightshiftError } from '../../model/errors.ts'
 import { MAX_ABOUT_CHARS } from '../../model/lab-page.ts'
 import { findCoordinator } from '../../sdk/client/connect.ts'
 import { formatTime } from '../../util/format.ts'
@@ -50,18 +50,8 @@ async function about(file: string, { data, output }: CommandOptions): Promise<vo
   print(output, await (await findCoordinator(data)).put<PageStatus>(`${PATH}/about`, { about: text }))
 }
 
-/** Windows editors may save as UTF-16. */
 async function readMarkdown(file: string): Promise<string> {
-  let text: string
-  try {
-    const bytes = await readFile(file)
-    const encoding = { fffe: 'utf-16le', feff: 'utf-16be' }[bytes.toString('hex', 0, 2)] ?? 'utf-8'
-    text = new TextDecoder(encoding, { fatal: true }).decode(bytes)
-  } catch (error) {
-    throw new NightshiftError('NS_E_USAGE', `${file} cannot be read as text: ${errorMessage(error)}`, {
-      remedy: 'name a Markdown file in UTF-8'
-    })
-  }
+  const text = await readUserTextFile(file)
   if (text.length <= MAX_ABOUT_CHARS) return text
   throw new NightshiftError('NS_E_TOO_LARGE', `${file} has more than ${MAX_ABOUT_CHARS} characters`, {
     remedy: 'shorten it, and link to your own site for the rest'

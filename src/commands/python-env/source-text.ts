@@ -1,5 +1,6 @@
 import { readFileSync } from 'node:fs'
 import { tryStat } from '../../fs/entries.ts'
+import { markedEncoding } from '../../util/decode-text.ts'
 import { osPath } from '../../util/os-string.ts'
 
 const MAX_SOURCE_BYTES = 1024 ** 2
@@ -13,10 +14,7 @@ export function readSourceText(path: string, maxBytes = MAX_SOURCE_BYTES): strin
     const stats = tryStat(path)
     if (stats?.isFile() !== true || stats.size > maxBytes) return ''
     const bytes = readFileSync(osPath(path))
-    // PowerShell redirects to UTF-16
-    const start = bytes.toString('hex', 0, 2)
-    const encoding = /^(fffe|..00)/.test(start) ? 'utf-16le' : /^(feff|00)/.test(start) ? 'utf-16be' : 'utf-8'
-    return new TextDecoder(encoding).decode(bytes).replaceAll(/\r\n?/g, '\n')
+    return new TextDecoder(markedEncoding(bytes)).decode(bytes).replaceAll(/\r\n?/g, '\n')
   } catch {
     return ''
   }

@@ -3,7 +3,7 @@ import { buffer } from 'node:stream/consumers'
 import type { TSchema } from '@sinclair/typebox'
 import { Ajv, type ErrorObject, type ValidateFunction } from 'ajv'
 import { type ErrorCode, errorMessage, NightshiftError } from '../../model/errors.ts'
-import { decodeLegacyText } from '../../util/decode-text.ts'
+import { decodeText } from '../../util/decode-text.ts'
 import { fileBytes } from '../../fs/read-file.ts'
 import { parseJsonObject } from '../../util/parse-json-object.ts'
 
@@ -30,7 +30,7 @@ export async function readJsonObject(
     if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined
     throw new NightshiftError(code, `cannot read ${path}: ${errorMessage(error)}`, { cause: error })
   }
-  const text = decodeLegacyText(bytes, path, code)
+  const text = decodeText(bytes, path, code)
   return { value: parseJsonObject(text, path, code), text }
 }
 

@@ -164,7 +164,7 @@ app_params = json.loads(os.environ["APP_PARAMS"])
 if __name__ == "__main__":
     min_length = app_params.get("min_length", 1)
 
-    with open(chunk_path, encoding="utf-8", errors="replace") as chunk:
+    with open(chunk_path, encoding="utf-8") as chunk:
         text = chunk.read()
 
     words = [word for word in re.findall(r"\\w+", text.lower()) if len(word) >= min_length]

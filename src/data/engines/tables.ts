@@ -23,7 +23,7 @@ export interface Cut {
 export const PARQUET = /\.parquet$/i
 
 const ABOUT = `Cuts files into chunks of whole rows, in order. Rows keep every byte they have.
-A chunk never spans two files. gzip and zstd are decompressed, and UTF-16 becomes UTF-8.`
+A chunk never spans two files. gzip and zstd are decompressed, and UTF-16 with a BOM becomes UTF-8.`
 
 const COUNT_OR_SIZE = {
   count: { type: 'integer', minimum: 1, maximum: 1e12, description: 'Rows per chunk; a header does not count' },

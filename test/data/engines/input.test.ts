@@ -11,6 +11,7 @@ import { assemble, type Files, lightPartitioner, sourceOf, texts, warnings } fro
 const fixture = (name: string): Buffer => readFileSync(new URL(`fixtures/tables/${name}`, import.meta.url))
 const TABLE = 'id,city\n1,Lyon\n2,Oslo\n'
 const ZSTD = fixture('two-frames.csv.zst')
+const SKIPPABLE_FRAME = Buffer.from('502a4d1803000000616263', 'hex')
 const rows = async (files: Files, params = {}): Promise<string[]> =>
   await texts('rows', sourceOf(files), { count: 1, ...params })
 
@@ -22,7 +23,8 @@ describe('rows', () => {
       0
     ],
     ['zstd of two frames', { 'a.csv.zst': ZSTD }, 0],
-    ['UTF-16 without a mark', { 'a.csv': Buffer.from(TABLE, 'utf16le') }, 0],
+    ['zstd after a skippable frame', { 'a.csv.zst': Buffer.concat([SKIPPABLE_FRAME, ZSTD]) }, 0],
+    ['UTF-16 with a mark', { 'a.csv': Buffer.from(`\uFEFF${TABLE}`, 'utf16le') }, 0],
     ['a directory with markers', { _SUCCESS: '{}', '.a.csv.crc': 'x', 'a.csv': TABLE }, 0],
     ['a padded title', { 'a.csv': `Sales,\n,\n${TABLE}` }, 1],
     ['comments', { 'a.csv': `# made by x, y, z\n# today\n${TABLE}` }, 1]
@@ -42,6 +44,12 @@ describe('rows', () => {
     expect((await rows(files))[0]).toBe('id,name,city,date,amount\n1,Blue lamp,Lyon,2026-01-05,1250.50\n')
     await expect(rows(files, { sheet: 'other' })).rejects.toMatchObject({ code: 'NS_E_INPUT_UNREADABLE' })
     expect(await rows({ a: Buffer.from([0xfc, 0x80]) }, { encoding: 'windows-1252' })).toEqual(['ü€'])
+  })
+
+  it('reads UTF-16 without a mark only if the encoding is named', async () => {
+    const files = { 'a.csv': Buffer.from(TABLE, 'utf16le') }
+    await expect(rows(files)).rejects.toMatchObject({ remedy: expect.stringContaining('"encoding"') })
+    expect(await rows(files, { encoding: 'utf-16le' })).toEqual(['id,city\n1,Lyon\n', 'id,city\n2,Oslo\n'])
   })
 
   it('asks for skip where a title could be a header', async () => {
@@ -75,6 +83,7 @@ describe('rows', () => {
   it.each([
     ['truncated gzip', gzipSync(TABLE).subarray(0, -6)],
     ['truncated zstd', ZSTD.subarray(0, -6)],
+    ['bytes after the last zstd frame', Buffer.concat([ZSTD, Buffer.alloc(9)])],
     ['a wrong zstd checksum', Buffer.concat([ZSTD.subarray(0, -2), Buffer.from('xx')])],
     ['a truncated workbook', fixture('sales.xlsx').subarray(0, 900)]
   ])('refuses %s', async (_, bytes) => {
@@ -122,7 +131,7 @@ it('sum adds exactly, and skips empty results and byte order marks', async () =>
   expect(String(output['total.json']).replaceAll(/\s/g, '')).toBe('{"n":9007199254740995,"eur":0.3,"l":[1.10,1e999]}')
 })
 
-it('reads a manifest in UTF-16 or Latin-1, and names the cause of a syntax error', async () => {
+it('reads a manifest in UTF-16, and names the cause of another encoding or a syntax error', async () => {
   const dir = mkdtempSync(join(tmpdir(), 'nightshift-json-'))
   onTestFinished(() => rmSync(dir, { recursive: true }))
   const read = async (content: string | Buffer) => {
@@ -131,9 +140,8 @@ it('reads a manifest in UTF-16 or Latin-1, and names the cause of a syntax error
   }
   expect(await read(Buffer.from('\uFEFF{"a":"ü"}', 'utf16le'))).toEqual({ a: 'ü' })
   expect(await read('\uFEFF{"a":"\uFFFD"}')).toEqual({ a: '\uFFFD' })
-  expect(await read(Buffer.from('{"a":"Größe \u0080"}', 'latin1'))).toEqual({ a: 'Größe €' })
-  const cyrillic = Buffer.from('{"a":"\u00ef\u00f0\u00e8\u00e2\u00e5\u00f2"}', 'latin1')
-  for (const invalid of [cyrillic, Buffer.from('\uFEFF{"a":"\uD800"}', 'utf16le')])
+  const latin1 = Buffer.from('{"a":"Größe"}', 'latin1')
+  for (const invalid of [latin1, Buffer.from('\uFEFF{"a":"\uD800"}', 'utf16le')])
     await expect(read(invalid)).rejects.toMatchObject({ code: 'NS_E_USAGE', remedy: expect.stringContaining('UTF-8') })
   for (const [cause, text] of Object.entries({ empty: '', comments: '{} // x', 'trailing comma': '{"a":"//",}' }))
     await expect(read(text)).rejects.toMatchObject({ remedy: expect.stringContaining(cause) })

@@ -98,7 +98,7 @@ async function* batches<T extends Entry>(
 /** Bytes that a field counts beyond its text, so that a table of many tiny fields is bounded too. */
 const FIELD_OVERHEAD = 16
 
-/** Bypasses encoding detection, which would take short null-terminated names for UTF-16. */
+/** Bypasses `openText`, which would refuse short null-terminated names as UTF-16. */
 async function* delimited(data: Bytes, name: string, delimiter: string): AsyncIterable<readonly string[]> {
   const separator = Buffer.from(delimiter)
   let pending: Buffer[] = []

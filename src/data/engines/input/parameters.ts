@@ -8,7 +8,7 @@ export const TEXT_INPUT = {
     type: 'string',
     minLength: 1,
     maxLength: 40,
-    description: 'Encoding of files that are neither UTF-8 nor UTF-16, such as windows-1252'
+    description: 'Encoding of files without a byte order mark that are not UTF-8, such as windows-1252'
   }
 } as const
 

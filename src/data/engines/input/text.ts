@@ -1,4 +1,5 @@
 import { isUtf8 } from 'node:buffer'
+import { markedEncoding } from '../../../util/decode-text.ts'
 import { skipBytes } from '../../../util/skip-bytes.ts'
 import { compressionOf, decompress } from './compression.ts'
 import { type Bytes, peek, type Peeked, badInput } from './streams.ts'
@@ -34,8 +35,8 @@ const NOT_TEXT: readonly (readonly [magic: RegExp, what: string, remedy: string]
 ]
 
 /**
- * Opens a stream as text: decompresses it, and transcodes UTF-16 or the given encoding to UTF-8. Other bytes, a UTF-8
- * byte order mark included, pass through.
+ * Opens a stream as text: decompresses it, and transcodes the given encoding, or UTF-16 with a byte order mark, to
+ * UTF-8. Other bytes, a UTF-8 byte order mark included, pass through.
  * @throws NS_E_INPUT_UNREADABLE for a known binary format
  */
 export async function openText(
@@ -51,7 +52,8 @@ export async function openText(
     const signature = plain.head.toString('hex')
     for (const [magic, what, remedy] of NOT_TEXT)
       if (magic.test(signature)) throw badInput(`${file} is ${what}, which cannot be read as text`, remedy)
-    const encoding = bomLength(plain.head) > 0 ? undefined : (utf16Of(signature) ?? options.encoding)
+    const encoding = bomLength(plain.head) > 0 ? undefined : (markedEncoding(plain.head) ?? options.encoding)
+    if (encoding === undefined) refuseUnmarkedUtf16(plain.head, file)
     const text = await peek(encoding === undefined ? plain.data : transcode(plain.data, encoding, file), headBytes)
     if (text.head.toString('latin1', 257, 262) === 'ustar' && text.head.subarray(0, 257).includes(0))
       throw badInput(`${file} is a tar archive, which cannot be read as text`, 'unpack it first: tar xf FILE')
@@ -75,10 +77,16 @@ export async function* readText(
 export const bomLength = (bytes: Uint8Array): number =>
   bytes[0] === 0xef && bytes[1] === 0xbb && bytes[2] === 0xbf ? 3 : 0
 
-/** Without a byte order mark, UTF-16 shows as a NUL in every other byte. */
-function utf16Of(signature: string): string | undefined {
-  if (/^fffe|^((?!00)..00){4}/.test(signature)) return 'utf-16le'
-  return /^feff|^(00(?!00)..){4}/.test(signature) ? 'utf-16be' : undefined
+/** Matches the hexadecimal start of text in which every other byte is NUL. */
+const UNMARKED_UTF16 = /^((?!00)..00){4}|^(00(?!00)..){4}/
+
+function refuseUnmarkedUtf16(head: Buffer, file: string): void {
+  if (!UNMARKED_UTF16.test(head.toString('hex', 0, SIGNATURE_BYTES))) return
+  throw badInput(
+    `${file} has a NUL in every other byte, as UTF-16 without a byte order mark has`,
+    'convert it (iconv -f UTF-16LE -t UTF-8 FILE > NEW)',
+    'name its encoding in the engine parameter "encoding", such as utf-16le'
+  )
 }
 
 async function* transcode(data: Bytes, encoding: string, file: string): Bytes {
