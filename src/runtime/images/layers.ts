@@ -103,15 +103,14 @@ class DiffIdVerifier {
     })
     const inflate = decompressor(head)
     const done = inflate === undefined ? once(count, 'close') : pipeline(inflate, count)
-    this.#done = done.catch((error: unknown) => {
+    const record = (error: unknown): void => {
       this.#error ??=
         error instanceof NightshiftError
           ? error
           : new NightshiftError('NS_E_IMAGE', 'a layer of the image cannot be unpacked', { cause: error })
-    })
-    count.on('error', error => {
-      this.#error ??= error
-    })
+    }
+    this.#done = done.catch(record)
+    count.on('error', record)
     return inflate ?? count
   }
 }

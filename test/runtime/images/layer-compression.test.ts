@@ -49,7 +49,10 @@ describe('a compressed layer', () => {
       return Buffer.concat([head, layer])
     }
     await read(layer, framed(25))
-    await expect(read(layer, framed(26))).rejects.toThrow(/too much memory/)
+    await expect(read(layer, framed(26))).rejects.toMatchObject({
+      code: 'NS_E_IMAGE',
+      cause: { code: 'ZSTD_error_frameParameter_windowTooLarge' }
+    })
   })
 
   it('is rejected without buffering its trailing data', async () => {
