@@ -22,7 +22,8 @@ export const RELEASES = [
   { version: '0.3', commit: '1d3daaf0', format: 3 },
   { version: '0.4', commit: 'c6b7012e', format: 3 },
   { version: '0.5', commit: '3d3c0707', format: 3 },
-  { version: '0.6', commit: '995228f67', format: 3 }
+  { version: '0.6', commit: '995228f67', format: 3 },
+  { version: '0.7', commit: '656ceb36e', format: 3 }
 ] as const
 
 export const mainOf = (installation: string): string => join(installation, 'dist/cli/main.js')
