@@ -3,7 +3,7 @@ const RULES = ['market', 'verification', 'ledger', 'kernel']
 
 /** Top to bottom. A directory imports only from its own layer and those below. */
 const LAYERS = [
-  ['cli', 'sdk', 'commands/client', 'api', 'cluster', 'compat', 'dashboard', 'tab', 'lab-page', 'index.ts'],
+  ['cli', 'sdk', 'commands/client', 'api', 'cluster', 'embed', 'dashboard', 'tab', 'lab-page', 'index.ts'],
   ['node', 'commands/worker'],
   ['service', 'commands/service'],
   ['coordinator', 'worker', 'commands/scheduler'],
@@ -33,7 +33,7 @@ module.exports = {
       name: 'cli-is-a-frontend',
       severity: 'error',
       comment: 'cli/ only parses, prompts and prints: other code reaches the user through sdk/frontend.ts',
-      from: { path: '^src/', pathNot: pathOf(['cli', 'compat']) },
+      from: { path: '^src/', pathNot: pathOf(['cli']) },
       to: { path: pathOf(['cli']) }
     },
     {

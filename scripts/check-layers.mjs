@@ -7,8 +7,6 @@ import { TAB_PROGRAMS } from './build/tab.mjs'
 
 /** Imports against the main direction, which only a contrived interface could remove. */
 const EXCEPTIONS = new Map([
-  ['api → compat', 'the server mounts the routes of earlier releases, which adapt the current ones'],
-  ['cli → compat', 'the CLI registers the commands of earlier releases, which adapt the current ones'],
   ['api → sdk', 'the route that starts a map is itself a client'],
   ['sdk → cluster', 'a job can start a temporary cluster, whose nodes are controlled through the client'],
   ['sdk → commands', 'the client has a map() method, and a map uses the client']

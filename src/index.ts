@@ -9,12 +9,12 @@ export type { ErrorCode } from './model/errors.ts'
 export { NightshiftError } from './model/errors.ts'
 export type { JobSettings, JobView } from './model/job.ts'
 export type { PartialResult } from './model/partial-result.ts'
-export { startEmbeddedCoordinator as startCoordinator, startEmbeddedWorker as startWorker } from './compat/exports.ts'
-export type { AnyJobRequest as JobRequest } from './compat/exports.ts'
+export type { JobRequest } from './sdk/client/jobs-api.ts'
+export { startCoordinator, startWorker } from './embed/start.ts'
 export type {
   EmbeddedCoordinator as ServedCoordinator,
   EmbeddedWorker as WorkerNode,
   EmbeddedWorkerOptions as WorkerOptions,
   ServedOptions
-} from './compat/node-types.ts'
+} from './embed/types.ts'
 export { createLogger, type Logger } from './util/logger.ts'

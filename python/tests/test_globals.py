@@ -130,11 +130,7 @@ def test_what_cannot_be_sent_is_named(tmp_path: Path) -> None:
     assert "nightshift: huge " in stderr
 
 
-@pytest.mark.parametrize(("release", "expected"), [("", "[1, 2, 3]"), ("0.3", "[1, 1, 1]")])
-def test_a_script_for_release_0_3_gets_a_copy_for_each_call(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, release: str, expected: str
-) -> None:
-    monkeypatch.setenv("NIGHTSHIFT_COMPAT", release)
+def test_globals_last_between_calls(tmp_path: Path) -> None:
     script = """
         import nightshift
         scratch, total, kept = [], 0, []
@@ -148,7 +144,7 @@ def test_a_script_for_release_0_3_gets_a_copy_for_each_call(
         with nightshift.Executor(1, initializer=start) as pool:
             print(*map(list, zip(*pool.map(work, range(3)))))
         """
-    assert run_script(tmp_path, script) == f"{expected} {expected} [2, 3, 4]\n"
+    assert run_script(tmp_path, script) == "[1, 2, 3] [1, 2, 3] [2, 3, 4]\n"
 
 
 def test_a_global_that_is_assigned_again_is_fresh(tmp_path: Path) -> None:
@@ -179,7 +175,6 @@ def test_a_global_that_is_assigned_again_is_fresh(tmp_path: Path) -> None:
     assert run_script(tmp_path, script) == "10 1 2 2 2\n20 2 2 2 4\n20 2 2 2 6\n1 1\n"
 
 
-@pytest.mark.parametrize("release", ["", "0.3"])
 @pytest.mark.parametrize(
     ("target", "named"),
     [
@@ -190,10 +185,7 @@ def test_a_global_that_is_assigned_again_is_fresh(tmp_path: Path) -> None:
         pytest.param("imported", "imported", marks=pytest.mark.slow),
     ],
 )
-def test_what_calls_share_is_named_once_or_copied(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, release: str, target: str, named: str
-) -> None:
-    monkeypatch.setenv("NIGHTSHIFT_COMPAT", release)
+def test_what_calls_share_is_named_once(tmp_path: Path, target: str, named: str) -> None:
     (tmp_path / "config.py").write_text("imported = []")
     script = f"""
         import nightshift
@@ -208,9 +200,9 @@ def test_what_calls_share_is_named_once_or_copied(
             print(*pool.map(work, range(3)))
         """
     stdout, stderr = start_script(tmp_path, script).communicate()
-    assert stdout == ("1 1 1\n" if release else "1 2 3\n"), stderr
-    notices = [line for line in stderr.splitlines() if "NIGHTSHIFT_COMPAT=0.3" in line]
-    assert [f" {named}," in line for line in notices] == ([] if release else [True])
+    assert stdout == "1 2 3\n", stderr
+    notices = [line for line in stderr.splitlines() if "a call has changed" in line]
+    assert [f" {named}," in line for line in notices] == [True]
 
 
 def test_an_untested_python_gets_one_warning(tmp_path: Path) -> None:

@@ -52,7 +52,7 @@ def test_as_in_a_process_pool(request: pytest.FixtureRequest, program: Path, pla
     assert actual.returncode == 0, actual.stderr
     messages = [message for message in messages if "desktop: " not in message]
     if carried := re.search(r"# Carries over (.*)\.\n", text):
-        assert re.search(rf" ({carried[1].replace(' or ', '|')}), .*NIGHTSHIFT_COMPAT=0\.3", messages.pop())
+        assert re.search(rf" ({carried[1].replace(' or ', '|')}), and later calls", messages.pop())
     assert messages == []
     if actual.stdout != expected.stdout:
         assert actual.stdout == run(program, "spawn", tmp_path).stdout

@@ -232,14 +232,6 @@ export const REASONS: Readonly<Record<ReasonCode, Explanation>> = {
     'The coordinator signed contradictory receipts. Workers reject it permanently.',
     'Stop using that identity. `wallet peers --output json` has the proof.'
   ],
-  DOUBLE_USE: [
-    'Part of a debt was both netted and redeemed at a bank.',
-    'Submit agreements to your banks, and redeem nothing while a proposal is open.'
-  ],
-  QUARANTINED: [
-    'A coordinator embedded with `apiHost` has corrupt data and serves only its status.',
-    'Run `ledger repair --from-mirror`, then restart it.'
-  ],
 
   OWNER_PAUSED: ['The worker is paused.', 'Wait, or run `node resume`.'],
   FINISHING: ['The worker finishes its running tasks and accepts no more.', 'Run `node resume`.'],

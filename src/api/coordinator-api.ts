@@ -5,7 +5,6 @@ import swagger from '@fastify/swagger'
 import files from '@fastify/static'
 import type { TSchema } from '@sinclair/typebox'
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
-import { legacyCoordinatorRoutes } from '../compat/http/coordinator.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { OWNER, accessRevokedError } from '../service/users.ts'
 import type { User, Session } from '../service/records.ts'
@@ -171,7 +170,6 @@ function addPages(server: FastifyInstance): void {
 
 /** @param ownToken the local token, where the server listens on loopback */
 function addRoutes(server: FastifyInstance, service: NodeService, page: DashboardAccess, ownToken?: string): void {
-  legacyCoordinatorRoutes(server, service)
   server.register(async routes => {
     for (const [base, groups] of Object.entries(ROUTES)) {
       for (const [tag, ...parts] of groups)

@@ -1,4 +1,3 @@
-import { loadBank } from '../compat/bank/coordinator.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { startCoordinator } from '../node/coordinator-node.ts'
 import type { CoordinatorOptions } from '../node/coordinator-options.ts'
@@ -49,7 +48,7 @@ export async function serveCoordinator(options: ServedCoordinatorOptions): Promi
   const peerApi = new PeerApi(log)
   const web = new WebPort(options.webAccess ?? {}, log)
   const certificate = options.webAccess?.tls?.cert
-  const node = await startCoordinator({ ...options, peerApi, web, certificate }, loadBank)
+  const node = await startCoordinator({ ...options, peerApi, web, certificate })
   const closers = [node.close, async () => await peerApi.close(), async () => await web.close()]
   const close = async (): Promise<void> => {
     for (const end of closers.splice(0).reverse()) await end()

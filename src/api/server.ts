@@ -161,8 +161,6 @@ export function createServer(role: Role, log: Logger, { tls, proxy }: RemoteAcce
   const routes: Route[] = []
   server.addHook('onRoute', route => {
     if (route.config?.isPublic !== true) route.bodyLimit ??= BODY_BYTES
-    // The routes of compat/ are not suggested.
-    if (route.prefix === '/v1') return
     for (const method of [route.method].flat()) if (method !== 'HEAD') routes.push({ method, url: route.url })
   })
   server.setNotFoundHandler(async (request, reply) => {

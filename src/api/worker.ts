@@ -1,7 +1,5 @@
 import { type Static, Type } from '@sinclair/typebox'
 import type { FastifyInstance } from 'fastify'
-import { payeeOf } from '../compat/bank/worker.ts'
-import { legacyWorkerRoutes } from '../compat/http/worker.ts'
 import { startWorker } from '../node/worker-node.ts'
 import type { WorkerNode } from '../node/worker-handle.ts'
 import type { WorkerOptions } from '../node/worker-options.ts'
@@ -34,13 +32,11 @@ const PauseSchema = Type.Object(
 export interface ServedWorkerOptions extends WorkerOptions {
   /** Prometheus listener; off by default */
   readonly metrics?: MetricsAddress
-  /** the coordinator that may net what this worker is owed */
-  readonly belongsTo?: string
 }
 
 /** A worker with its HTTP API on loopback. Throws what `startWorker` throws. */
 export async function serveWorker(options: ServedWorkerOptions): Promise<WorkerNode> {
-  const node = await startWorker(options, payeeOf(options.belongsTo))
+  const node = await startWorker(options)
   const closers: (() => Promise<void>)[] = []
   const close = async () => await Promise.allSettled(closers.map(async it => await it()))
   try {
@@ -97,7 +93,6 @@ function workerRoutes(server: FastifyInstance, node: WorkerNode): void {
     failedSelfTests: node.failedSelfTests(),
     ...node.status()
   })
-  legacyWorkerRoutes(server, node, status)
   server.get('/v1/computing/status', async () => status())
   server.get('/v1/computing/reachability', async () => node.reachability())
   server.get('/v1/wallet/coordinators', async () => ({ worker: node.peerId, coordinators: node.coordinatorAccounts() }))

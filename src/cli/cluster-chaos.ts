@@ -10,7 +10,6 @@ import { type ChaosReport, type ChaosVerdict, verdictOf, type WorkerRow } from '
 import { writeSampleJob } from '../cluster/chaos/sample-job.ts'
 import { checkSize } from '../cluster/cluster.ts'
 import { throwAwayDirectory } from '../cluster/throw-away.ts'
-import { measureBaseline } from '../compat/cli/baseline.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { counted } from '../model/labels.ts'
 import type { JobOptions } from '../sdk/jobs/options.ts'
@@ -75,7 +74,6 @@ Examples
 interface ChaosCommand extends JobOptions, ChaosSettings {
   readonly chunks?: number
   readonly keep?: string
-  readonly baseline?: boolean
   readonly output: Format
 }
 
@@ -124,7 +122,6 @@ async function runChaosCommand(command: ChaosCommand): Promise<number> {
     })
     if (!isSample) await approveForCluster(TERMINAL, [job.app, job.partitioner, job.assembler])
     const prepare: PrepareRequest = async (api, signal) => (await uploadJob(TERMINAL, api, job, signal)) as Request
-    const quietMs = command.baseline === true ? await measureBaseline(options, prepare, stop.signal) : undefined
     const report = await runChaos(
       {
         options,
@@ -138,7 +135,7 @@ async function runChaosCommand(command: ChaosCommand): Promise<number> {
     )
     progress.done()
     const verdict = verdictOf(report)
-    if (command.output === 'json') printJson({ ...report, time: { ...report.time, quietMs }, verdict })
+    if (command.output === 'json') printJson({ ...report, verdict })
     else printReport(report, verdict, command.keep)
     return EXIT_CODES[verdict.end]
   } finally {

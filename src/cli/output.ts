@@ -43,15 +43,8 @@ export function say(text: string): void {
   process.stderr.write(printable(completeHints(text)) + '\n')
 }
 
-let jsonTransform = (value: unknown): unknown => value
-
-/** Applies `transform` to all JSON that the current command prints. */
-export function transformJson(transform: typeof jsonTransform): void {
-  jsonTransform = transform
-}
-
 export function printJson(value: unknown): void {
-  process.stdout.write(withoutControls(JSON.stringify(jsonTransform(value))) + '\n')
+  process.stdout.write(withoutControls(JSON.stringify(value)) + '\n')
 }
 
 /** Prints a result as JSON for programs, or as lines for people. */

@@ -158,9 +158,8 @@ export async function programFor(argv: readonly string[], run: Run): Promise<Com
   for (const [name, [description, load]] of Object.entries(COMMANDS)) {
     const command = program.command(name).description(description)
     if (name !== word) continue
-    const [{ define }, { addLegacySurface }] = await Promise.all([load(), import('../compat/cli/extend.ts')])
+    const { define } = await load()
     define(command, run, argv)
-    addLegacySurface(command, run)
   }
   return program
 }

@@ -3,7 +3,6 @@ import { spawn } from 'node:child_process'
 import { dirname, resolve } from 'node:path'
 import { createInterface } from 'node:readline'
 import { Argument, Command, InvalidArgumentError } from 'commander'
-import { LEGACY_FLAGS } from '../compat/cli/flags.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { cacheDirectory, claimMachineRoot, dataDirectory } from '../util/paths.ts'
 import { logLineText } from '../util/terminal-text.ts'
@@ -156,7 +155,7 @@ async function checkOptions(role: ServiceRole, options: readonly string[]): Prom
   const { define: defineNode } =
     role === 'worker' ? await import('./node/worker.ts') : await import('./node/coordinator.ts')
   const command = new Command(role).exitOverride().showHelpAfterError('(add --help for usage)')
-  for (const add of [defineNode, LEGACY_FLAGS[role]]) add?.(command, () => async () => undefined)
+  defineNode(command, () => async () => undefined)
   try {
     await command.parseAsync(options, { from: 'user' })
   } catch (error) {

@@ -1,6 +1,5 @@
 import { constants } from 'node:os'
 import { NightshiftError } from '../model/errors.ts'
-import { changedDefaults } from '../util/changed-defaults.ts'
 import { EXIT } from './output.ts'
 
 /** Aborts on Ctrl-C, for commands without other cleanup. A second Ctrl-C kills the process. */
@@ -34,7 +33,7 @@ export class WaitController {
   /** @param ignoresHangup by default where no output goes to a terminal, because Node undoes what `nohup` set up */
   constructor(timeoutS?: number, ignoresHangup = !process.stdout.isTTY && !process.stderr.isTTY) {
     this.#timeoutS = timeoutS
-    this.#ignoresHangup = ignoresHangup && changedDefaults.survivesHangup
+    this.#ignoresHangup = ignoresHangup
     for (const signal of SIGNALS) process.on(signal, this.#onSignal)
     if (timeoutS !== undefined) this.#timer = setTimeout(() => this.abort('timeout'), timeoutS * 1000)
   }

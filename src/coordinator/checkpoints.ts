@@ -83,7 +83,7 @@ export function dropCheckpoint(turn: Turn, job: Job, chunk: Chunk): void {
 }
 
 export function dropCheckpointsOf(turn: Turn, workers: readonly string[]): void {
-  for (const job of turn.state.openJobs)
+  for (const job of turn.state.unfinishedJobs)
     for (const chunk of chunksAt(job, [...job.active, ...job.needsAttempt]))
       if (workers.includes(chunk.checkpoint?.worker ?? '')) dropCheckpoint(turn, job, chunk)
 }

@@ -1,5 +1,4 @@
 import type { CoordinatorEvent } from './events.ts'
-import { attachedExtension } from './extension.ts'
 import { onChunkIngested, onSourceHashed } from './ingest.ts'
 import { completeJob, failJob, onReceiptMade, onAssembled } from './job-end.ts'
 import {
@@ -78,11 +77,6 @@ import { followCorrectedClock } from './verification/restrictions.ts'
  */
 export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): void {
   if (isOfRemovedJob(turn, event)) return
-  dispatch(turn, event)
-  attachedExtension(turn.state)?.afterEvent(turn, event)
-}
-
-function dispatch(turn: Turn, event: CoordinatorEvent): void {
   const { state } = turn
   switch (event.kind) {
     case 'start':
@@ -93,7 +87,7 @@ function dispatch(turn: Turn, event: CoordinatorEvent): void {
     case 'tick':
       return handleTick(turn)
     case 'peer-up':
-      if (event.role === 'worker') onWorkerUp(turn, event.peer, event.network, event.agent)
+      if (event.role === 'worker') onWorkerUp(turn, event.peer, event.network)
       return
     case 'peer-down':
       return onPeerDisconnected(turn, event.peer)
@@ -231,8 +225,8 @@ function isOfRemovedJob(turn: Turn, event: CoordinatorEvent): boolean {
 const MAX_JOBS_PER_USER_TURN = 64
 
 /** The open jobs to process in this turn, randomly sampled for users above the limit. Waiting jobs need nothing. */
-function jobsOfTurn({ openJobs, chance }: CoordinatorState): readonly Job[] {
-  const started = [...openJobs].filter(({ record }) => record.isWaiting !== true)
+function jobsOfTurn({ unfinishedJobs, chance }: CoordinatorState): readonly Job[] {
+  const started = [...unfinishedJobs].filter(({ record }) => record.isWaiting !== true)
   if (started.length <= MAX_JOBS_PER_USER_TURN) return started
   const users = new Map<string, Job[]>()
   for (const job of started) {

@@ -25,6 +25,7 @@ import type { Turn } from './turn.ts'
 import { indexChunks, uncountFailures } from './job-counts.ts'
 import { checkComparisonSettings, COMPARISON_SETTINGS } from '../model/job-comparison.ts'
 import { claimsOf, reviewClaims } from './billing/back-pay.ts'
+import { earlierRulesError, hasEarlierRules } from './job-rules.ts'
 import { stopJob } from './job-stop.ts'
 import { openStateOf } from './open-jobs.ts'
 
@@ -229,6 +230,7 @@ function requireRetryable({ record }: Job): void {
       remedy:
         pausedAt === undefined ? '"job update" changes the settings of a running job' : `nightshift job resume ${id}`
     })
+  if (hasEarlierRules(record)) throw earlierRulesError(record)
   if (!jobFinal(record)) return
   const why =
     state === 'COMPLETED' && verified === chunkCount ? 'has all of its results' : 'no longer has its input and results'

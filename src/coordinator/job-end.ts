@@ -154,8 +154,8 @@ export function setState(turn: Turn, job: Job, state: JobState, why?: Reason): v
   const { record } = job
   const before = record.state
   record.state = moveJob(record.id, before, state)
-  if (jobEnded(state)) turn.state.openJobs.delete(job)
-  else turn.state.openJobs.add(job)
+  if (jobEnded(state)) turn.state.unfinishedJobs.delete(job)
+  else turn.state.unfinishedJobs.add(job)
   record.times = { ...record.times, [before]: (record.times[before] ?? 0) + Math.max(0, turn.now - record.stateSince) }
   record.stateSince = turn.now
   if (why === undefined) delete record.reason

@@ -234,7 +234,7 @@ export interface JobRecord {
   direct?: DirectView
   /** why it is direct although that was not asked for, or the reverse */
   dataPathNotice?: string
-  /** its containers began under the rules of 0.5, and keep them; jobs of releases up to 0.6 do not say */
+  /** absent in some stored jobs; see job-rules.ts */
   hasEarlierRules?: boolean
   inputWarnings?: readonly string[]
   /** what else its destination holds: as found at its start, and then at its delivery */

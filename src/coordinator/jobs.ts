@@ -45,7 +45,7 @@ export function submitJob(turn: Turn, record: JobRecord): void {
   if (record.spec.config.open === true)
     record.open = { cursor: 0, firstEvent: 0, released: 0, lastReleased: -1, bytes: 0, releasedBytes: 0 }
   state.jobs.set(record.id, job)
-  state.openJobs.add(job)
+  state.unfinishedJobs.add(job)
   turn.write(JOB_SPECS.put(record.id, record.spec))
   startJob(turn, job)
 }

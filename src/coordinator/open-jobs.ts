@@ -87,7 +87,7 @@ function exceedsQuota({ state }: Turn, { bytes, releasedBytes }: OpenState): boo
 
 /** Consumed results are a cache, like those of completed jobs. */
 export function releaseForSpace(turn: Turn, bytes: number): void {
-  for (const { record } of turn.state.openJobs)
+  for (const { record } of turn.state.unfinishedJobs)
     if (record.open !== undefined && record.open.cursor > record.open.firstEvent)
       turn.effect({ kind: 'read-consumed', jobId: record.id, bytes })
 }

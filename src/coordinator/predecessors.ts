@@ -4,9 +4,9 @@ import { NightshiftError } from '../model/errors.ts'
 import type { CoordinatorState } from './state.ts'
 
 /** For each job that another still waits for, or has yet to take input or results from, the id of that other. */
-export function awaitedJobs({ openJobs }: CoordinatorState): ReadonlyMap<string, string> {
+export function awaitedJobs({ unfinishedJobs }: CoordinatorState): ReadonlyMap<string, string> {
   const awaited = new Map<string, string>()
-  for (const { record } of openJobs) {
+  for (const { record } of unfinishedJobs) {
     if (record.state === 'SUBMITTED') for (const id of record.spec.after ?? []) awaited.set(id, record.id)
     const isStarting = record.state === 'SUBMITTED' || record.state === 'PARTITIONING'
     if (isStarting && record.spec.reuse !== undefined) awaited.set(record.spec.reuse.job, record.id)

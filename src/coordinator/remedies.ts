@@ -7,6 +7,7 @@ import type { Advice, ReasonCode } from '../model/reasons.ts'
 import { quoted } from '../util/shell-line.ts'
 import { type Attempt, attemptsIn } from './attempt.ts'
 import { termsOf } from './billing/terms.ts'
+import { hasEarlierRules } from './job-rules.ts'
 import type { Chunk, JobRecord } from './job-state.ts'
 import { appLimits } from './scheduling/task.ts'
 
@@ -90,10 +91,11 @@ export function runningJobRemedy(record: JobRecord, chunk: number, code: ReasonC
 }
 
 /** Adds the way to continue a failed job to a remedy that has none. */
-export function withRetry({ id }: JobRecord, remedy: string | undefined): string {
+export function withRetry(record: JobRecord, remedy: string | undefined): string {
+  const { id } = record
   const retry = `nightshift job retry ${id}`
   if (remedy === undefined) return retry
-  if (remedy.includes(`nightshift job run --reuse ${id} --out`)) return remedy
+  if (hasEarlierRules(record) || remedy.includes(`nightshift job run --reuse ${id} --out`)) return remedy
   return remedy.includes(retry) ? remedy : `${remedy}; to continue this job once the cause is gone: ${retry}`
 }
 

@@ -11,7 +11,7 @@ import type { Signer, Store } from '../model/services.ts'
 import { jobEnded, jobFinal } from '../model/states.ts'
 import { attemptKey } from '../model/task.ts'
 import { openAttempts } from './attempt.ts'
-import { requestJobReceipt } from './job-end.ts'
+import { failJob, requestJobReceipt } from './job-end.ts'
 import { newJob, restartPartition } from './jobs.ts'
 import { loadChannels } from './billing/receipts.ts'
 import { addUnpaid, notePaid } from './billing/settlement.ts'
@@ -54,7 +54,7 @@ import { lastChange, type WorkerReputation } from '../verification/worker-reputa
 import { lastSeenAt, progressMs } from './scheduling/absence.ts'
 import { indexChunks, noteFailure } from './job-counts.ts'
 import { backfillFeed } from './result-feed.ts'
-import { ranUnderEarlierRules } from './job-rules.ts'
+import { earlierRulesError, hasEarlierRules } from './job-rules.ts'
 
 /** The identity of a coordinator, and the random id of this start. */
 interface BootIdentity {
@@ -117,7 +117,7 @@ async function loadRecords(store: Store, state: CoordinatorState, now: number): 
     state.jobs.set(id, job)
     if (!jobFinal(job.record)) await loadChunks(store, state, job, now)
     if (jobEnded(job.record.state)) continue
-    state.openJobs.add(job)
+    state.unfinishedJobs.add(job)
     adoptAttempts(state, job, now)
   }
 }
@@ -148,7 +148,7 @@ export function freshState(
     adoptsUpTo: -1,
     adoptedFrom: new Set(),
     jobs: new Map(),
-    openJobs: new Set(),
+    unfinishedJobs: new Set(),
     newJobs: new RateLimiter(LIMITS.memberJobRate, Infinity),
     wastedAttempts: new Map(),
     lastGcAt: 0,
@@ -180,9 +180,9 @@ export function freshState(
 async function loadChunks(store: Store, state: CoordinatorState, job: Job, now: number): Promise<void> {
   const task = await TASK_SPECS.get(store, job.record.id)
   if (task !== undefined) job.task = { ref: task }
-  const rules = new Set<boolean>()
   for await (const chunk of CHUNKS.values(store, job.record.id)) {
-    if (job.needs.platform === 'docker') for (const attempt of chunk.attempts) rules.add(ranUnderEarlierRules(attempt))
+    if (job.record.hasEarlierRules === undefined && hasEarlierRules(job.record, chunk.attempts))
+      job.record.hasEarlierRules = true
     clampTimestamps(chunk, now)
     job.chunks[chunk.index] = compactChunk(job, chunk)
     noteFailure(job, chunk)
@@ -197,7 +197,6 @@ async function loadChunks(store: Store, state: CoordinatorState, job: Job, now: 
       state.longLists.set(result, result.files)
     }
   }
-  if (rules.has(true) && !rules.has(false)) job.record.hasEarlierRules ??= true
   for await (const [id, stored] of BATCHES.entries(store, job.record.id)) loadBatch(job, id, stored)
   for await (const { worker, units } of OWN_WORK.values(store, job.record.id))
     job.ownOverflow.set(worker, BigInt(units))
@@ -284,6 +283,8 @@ function clampTimestamps(chunk: Chunk, now: number): void {
 /** Resumes a job from its stored state. */
 export function continueJob(turn: Turn, job: Job): void {
   if (job.record.events === undefined && !jobFinal(job.record)) backfillFeed(turn, job)
+  if (!jobEnded(job.record.state) && hasEarlierRules(job.record))
+    return failJob(turn, job, earlierRulesError(job.record))
   for (const worker of job.record.doubted ?? []) doubtPaidResults(turn, job, worker)
   switch (job.record.state) {
     case 'SUBMITTED':

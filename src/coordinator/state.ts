@@ -31,8 +31,6 @@ export interface WorkerView {
   sourceNetwork?: string | undefined
   offer?: OfferView
   draining: boolean
-  /** it is of release 0.5 or earlier; see model/run-rules.ts */
-  hasEarlierRules?: boolean
   /** the restrictions that it was last sent on this connection, as JSON */
   toldRestrictions?: string | undefined
   /** when it connected, milliseconds since the epoch */
@@ -173,7 +171,7 @@ export interface CoordinatorState {
 
   readonly jobs: Map<string, Job>
   /** the unfinished ones; thousands of finished jobs may be retained */
-  readonly openJobs: Set<Job>
+  readonly unfinishedJobs: Set<Job>
   /** job submission rate limit, by member */
   readonly newJobs: RateLimiter
   /** see scheduling/wasted-attempts.ts */

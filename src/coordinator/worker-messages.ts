@@ -33,7 +33,7 @@ export function handleWorkerMessage(turn: Turn, peer: string, message: Message):
   if (message.offer !== undefined) onOffer(turn, worker, message.offer)
   else if (message.drain !== undefined) {
     worker.draining = true
-    for (const job of state.openJobs) job.live.awards.delete(peer)
+    for (const job of state.unfinishedJobs) job.live.awards.delete(peer)
   }
   // leases
   else if (message.bid !== undefined) onBid(turn, peer, message.bid)

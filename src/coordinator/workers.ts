@@ -12,7 +12,6 @@ import { invalidatePoolFacts } from './scheduling/pool-scans.ts'
 import { tellRestrictions } from './verification/restrictions.ts'
 import { publicNameOf } from '../model/invitation.ts'
 import { renameDonor } from './billing/donations.ts'
-import { knowsOnlyEarlierRules } from '../model/run-rules.ts'
 
 export function newWorker(peer: string, connected: boolean): WorkerView {
   return {
@@ -39,14 +38,13 @@ export function hasFreeSlot(worker: WorkerView | undefined): worker is WorkerVie
 export function wakeWorker({ state, woken }: Turn, worker: WorkerView): void {
   woken.push(worker.peer)
   if (!hasFreeSlot(worker)) return
-  for (const { live } of state.openJobs) if (live.awards.has(worker.peer)) live.awards.free.add(worker.peer)
+  for (const { live } of state.unfinishedJobs) if (live.awards.has(worker.peer)) live.awards.free.add(worker.peer)
 }
 
 /** @param network its host network, if that is known */
-export function onWorkerUp({ state, now }: Turn, peer: string, network?: string, agent = ''): void {
+export function onWorkerUp({ state, now }: Turn, peer: string, network?: string): void {
   const worker = state.workers.get(peer) ?? newWorker(peer, true)
   state.workers.set(peer, worker)
-  worker.hasEarlierRules = knowsOnlyEarlierRules(agent)
   worker.connectedAt = now
   worker.connected = true
   worker.draining = false
@@ -168,9 +166,6 @@ function viewOf(offer: Offer, now: number): OfferView {
     isolation: inOneLine(offer.isolation) as Isolation,
     runtimes: offer.runtimes.map(inOneLine),
     egress: offer.egress,
-    ...(offer.followsRules === true ? { followsRules: true } : {}),
-    ...(offer.picksVariant === true ? { picksVariant: true } : {}),
-    ...(offer.acceptsRandomRounding === true ? { acceptsRandomRounding: true } : {}),
     ...(offer.baseCredit === undefined ? {} : { baseCredit: Number(offer.baseCredit) }),
     ...(offer.pinsCpus === true ? { pinsCpus: true } : {}),
     priceLevel: offer.priceLevel,

@@ -95,7 +95,6 @@ type OfferedMachine = Pick<
   | 'isolation'
   | 'egress'
   | 'arch'
-  | 'picksVariant'
   | 'runtimes'
   | 'gpuMemory'
   | 'whyNoGpus'
@@ -163,8 +162,6 @@ export function mismatches(needs: RequirementsView, offer: OfferedMachine): read
   const archs = [needs.arch, ...(needs.variantArchs ?? [])]
   if (needs.arch !== '' && !archs.includes(offer.arch))
     add('ARCH_MISMATCH', `its image is for ${archs.join(' and ')}, this machine offers ${offer.arch}`)
-  else if (archs.length > 1 && offer.picksVariant !== true)
-    add('ARCH_MISMATCH', 'its image has several architectures, which needs a newer Nightshift here')
   if (needs.runtime !== '' && !offer.runtimes.includes(needs.runtime)) {
     const offered = listed(offer.runtimes) || 'none by name'
     add('RUNTIME_MISSING', `needs the container runtime ${needs.runtime}, offers ${offered}`)

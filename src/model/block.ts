@@ -72,7 +72,7 @@ export const ManifestSchema = Type.Object(
         secrets: Type.Optional(Type.Array(Type.String({ maxLength: 64 }), { maxItems: 64 })),
         network: Type.Optional(NetworkSchema),
         allow_wasm: Type.Optional(Type.Boolean()),
-        /** run the app as that release did; see run-rules.ts */
+        /** only in stored blocks; see `requireCurrentRules` */
         rules: Type.Optional(Type.Literal('0.5')),
         /** one process may handle many chunks */
         warm: Type.Optional(Type.Boolean()),
@@ -100,7 +100,7 @@ export const ManifestSchema = Type.Object(
       { additionalProperties: true, default: {} }
     ),
     determinism: Choice(['bitwise', 'class', 'fuzzy', 'self-checked', 'none'], { default: 'bitwise' }),
-    /** if true, the app gets no chunk number or count; earlier releases accepted any value */
+    /** if true, the app gets no chunk number or count; a stored block can have any value */
     ignores_position: Type.Optional(Type.Unknown()),
     /** true in the app that `map` generates; see command-results.ts */
     runs_commands: Type.Optional(Type.Unknown()),
@@ -131,7 +131,7 @@ export interface Block {
   readonly paramsSchema?: Readonly<Record<string, unknown>>
   /** in a job of the coordinator's owner: it runs in a container, and only other users have pushed it */
   readonly isMembersContainer?: true
-  /** in a job: set if the rules of 0.5 could change its results; lists the defaults that its image overrides */
+  /** only in stored jobs; nothing reads it */
   readonly imageOverrides?: readonly string[]
 }
 
@@ -388,3 +388,11 @@ export interface ProgramEngine extends EngineDescription {
 
 /** Optional dependencies, installed by `nightshift engine install`. */
 export type EnginePart = 'tables' | 'images' | 'languages'
+
+/** @throws NS_E_MANIFEST_INVALID if the manifest asks for container rules that no node has */
+export function requireCurrentRules({ name, platform_config: config }: Manifest): void {
+  if (config.rules === undefined) return
+  throw new NightshiftError('NS_E_MANIFEST_INVALID', `${name} sets platform_config.rules, which is not supported`, {
+    remedy: 'remove it from manifest.json, and set what the app needs with ENV and WORKDIR in its image'
+  })
+}

@@ -109,26 +109,21 @@ export const CommandJobSpecSchema = Type.Object(
       )
     ),
     /** send `output` events while commands run */
-    liveOutput: Type.Optional(Type.Boolean())
+    liveOutput: Type.Optional(Type.Boolean()),
+    /** how many runs of a command may connect to something outside it, whatever they are repeated for. Default: any */
+    maxOutsideRuns: Type.Optional(Type.Integer({ minimum: 1, maximum: 100 })),
+    /** the caller's soft resource limits, by their names in /proc/self/limits; -1 is unlimited */
+    resourceLimits: Type.Optional(Type.Record(Type.String(), Type.Integer({ minimum: -1 })))
   },
   closed
 )
-
-/** Settings that are sent beside `spec`, where earlier coordinators ignore them instead of refusing the job. */
-export const SpecExtensionSchema = Type.Object({
-  /** how many runs of a command may connect to something outside it, whatever they are repeated for. Default: any */
-  maxOutsideRuns: Type.Optional(Type.Integer({ minimum: 1, maximum: 100 })),
-  /** the caller's soft resource limits, by their names in /proc/self/limits; -1 is unlimited */
-  resourceLimits: Type.Optional(Type.Record(Type.String(), Type.Integer({ minimum: -1 })))
-})
-export type SpecExtension = Static<typeof SpecExtensionSchema>
-export type CommandJobSpec = Static<typeof CommandJobSpecSchema> & SpecExtension
+export type CommandJobSpec = Static<typeof CommandJobSpecSchema>
 
 export const SHARING_MODES = ['all', 'project', 'snapshot'] as const
 
 /**
- * What other machines may read. It is a variable of the job, so that it works for every client, and an older
- * coordinator accepts it. A misspelt value shares the least.
+ * What other machines may read. It is a variable of the job, so that it works for every client.
+ * A misspelt value shares the least.
  */
 export function sharingOf(env: CommandJobSpec['env']): (typeof SHARING_MODES)[number] {
   const wanted = env['NIGHTSHIFT_SHARE'] || 'all'
@@ -176,7 +171,7 @@ export const CommandSchema = Type.Object(
     /** in addition to the job's `checkpoint.patterns` */
     checkpointPatterns: Type.Optional(CheckpointPatterns),
     /**
-     * Runs a finished command again, where the job `hasReruns`, and releases its last result. It goes before other
+     * Runs a finished command again and releases its last result. It goes before other
      * commands, to the caller's machine if possible, and sees everything that the client has committed.
      */
     rerun: Type.Optional(
@@ -184,8 +179,8 @@ export const CommandSchema = Type.Object(
         {
           /** so far */
           attempts: Count,
-          /** the result that stops counting. Without one, as from a client of release 0.4, this run does not count */
-          replaces: Type.Optional(Choice(['succeeded', 'failed']))
+          /** the result that stops counting */
+          replaces: Choice(['succeeded', 'failed'])
         },
         closed
       )
@@ -195,8 +190,7 @@ export const CommandSchema = Type.Object(
 )
 
 /**
- * The fields beside `spec` that make a job outlive connections. Earlier coordinators ignore them, and answer with
- * another id.
+ * The fields beside `spec` that make a job outlive connections.
  *
  * A job whose client chose its id is resumable: workers keep its running commands and its unacknowledged results while
  * they cannot reach it. When a request fails with NS_E_JOB_STATE or NS_E_JOB_UNKNOWN, the client creates the job again
@@ -234,11 +228,6 @@ export type CommandSpec = Static<typeof CommandSchema> & {
   readonly digest?: string
 }
 
-/** Clients of release 0.4 run a command again to learn how it uses a file. Such a run counts for nothing. */
-export function isTrial({ rerun }: CommandSpec): boolean {
-  return rerun !== undefined && rerun.replaces === undefined
-}
-
 /** What a persistent process on another machine found at a path that it used. */
 export interface PathAccess {
   readonly path: string
@@ -270,8 +259,7 @@ export type PathChange = { readonly path: string } & (
   | ({ readonly kind: 'attributes' } & Attributes)
   /** a new directory, or one with a new mode */
   | ({ readonly kind: 'directory' } & Attributes)
-  /** workers up to release 0.5 send no time */
-  | { readonly kind: 'symlink'; readonly target: string; readonly mtimeMs?: number }
+  | { readonly kind: 'symlink'; readonly target: string; readonly mtimeMs: number }
   /** a file, a symlink, or a directory that is empty by now */
   | { readonly kind: 'remove' }
 )
@@ -337,7 +325,7 @@ export interface CommandResult {
   readonly startedAt: number
   /** without pauses */
   readonly wallMs: number
-  /** absent from older workers */
+  /** absent if it did not run */
   readonly resources?: CommandResources
   readonly stdout: ContentRef
   readonly stderr: ContentRef
@@ -347,7 +335,7 @@ export interface CommandResult {
   readonly fileAccesses?: readonly (FileAccess | null)[] | undefined
   /** how many of the command's runs so far may have had effects outside its files; absent if none */
   readonly outsideRuns?: number | undefined
-  /** this run was observed to connect to something; absent from workers up to release 0.5 */
+  /** this run was observed to connect to something */
   readonly hasConnected?: boolean | undefined
   /** set if `stderr` is too large to be inline, and ends with a complaint of a missing file */
   readonly missesFile?: boolean | undefined
@@ -443,10 +431,6 @@ export interface CreatedCommandJob {
   readonly blobDir: string
   /** it continues an earlier job of this id */
   readonly isReopened?: boolean
-  /** it takes commands with `rerun`; absent from release 0.3 */
-  readonly hasReruns?: boolean
-  /** its results have `outsideRuns`; absent up to release 0.4 */
-  readonly countsOutsideRuns?: boolean
 }
 
 /** The own machines that are connected. */
@@ -454,6 +438,6 @@ export interface CommandCapacity {
   readonly machines: readonly { readonly name: string; readonly slots: number }[]
   /** the slots of the Slurm pools at full size; absent without pools */
   readonly poolSlots?: number
-  /** those that cannot run command jobs, such as older releases */
+  /** those that cannot run command jobs */
   readonly unsupported: readonly { readonly name: string; readonly reason: string }[]
 }

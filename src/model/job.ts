@@ -158,8 +158,7 @@ interface VerificationView {
   /** requested, percent */
   readonly confidence: number
   readonly trust: string
-  /** `backtracked` is the former name of `revoked` */
-  readonly checks: JobChecks & { readonly backtracked: number }
+  readonly checks: JobChecks
   /** what was checked in this job; absent before any result, and in jobs of earlier releases */
   readonly coverage?: Coverage
   /** the latest results that differed, where they were compared by content */
@@ -265,8 +264,6 @@ export interface JobView {
   readonly executions: number
   readonly disputes: number
   readonly referenceRuns: number
-  /** @deprecated Use `referenceRuns`. */
-  readonly trustedRuns: number
   readonly strikes: number
   readonly outputs: number
   /** once the job has ended and the receipt is written */

@@ -100,12 +100,6 @@ export interface OfferView {
   readonly runtimes: readonly string[]
   /** its containers see only the CPUs that a lease names */
   readonly pinsCpus?: boolean
-  /** it chooses its own variant of a multi-architecture image */
-  readonly picksVariant?: boolean
-  /** it runs an app under the rules that its manifest names */
-  readonly followsRules?: boolean
-  /** false for workers up to 0.6, of which each batch of results needs an audit */
-  readonly acceptsRandomRounding?: boolean
   /** the unpaid work that it allows a new coordinator, in units */
   readonly baseCredit?: number
   /** containers may reach the internet through an egress filter */
@@ -182,7 +176,7 @@ export const ImageSchema = Type.Object(
     registry: Type.Optional(Type.Boolean()),
     /** a lower bound of its unpacked size, where the coordinator has measured it */
     unpackedBytes: Type.Optional(Type.Integer({ minimum: 0 })),
-    /** the same image for other architectures; workers of 0.4 and earlier reject this field */
+    /** the same image for other architectures */
     variants: Type.Optional(Type.Array(ImageVariantSchema, { minItems: 1, maxItems: 8 }))
   },
   closed

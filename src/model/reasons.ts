@@ -91,8 +91,6 @@ export const REASON_CODES = [
   'CREDIT_LIMIT',
   'COORDINATOR_UNFAIR',
   'EQUIVOCATION',
-  'DOUBLE_USE',
-  'QUARANTINED',
   // its owner keeps a worker from working
   ...OWNER_CODES,
   // the task failed

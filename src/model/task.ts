@@ -117,15 +117,13 @@ export interface SandboxDirs {
 export type UsageProbe = () => Promise<{ cpuMs: number; peakBytes: number; oomKilled: boolean }>
 
 export interface HostTask extends ToolNeeds {
-  /** see run-rules.ts; default: the current rules */
-  readonly rules?: '0.5'
   readonly network: Network
   readonly gpus?: GpuRequest
   /** default: the share of one slot */
   readonly cores?: number
 }
 
-export interface ContainerTask extends Pick<HostTask, 'rules' | 'network' | 'cores'> {
+export interface ContainerTask extends Pick<HostTask, 'network' | 'cores'> {
   readonly image: Image
   /** the owner's app, with unrestricted network access; set only by the worker */
   readonly isOwn?: boolean
@@ -323,8 +321,7 @@ export const TaskSpecSchema = Type.Object(
           network: NetworkSchema,
           runtime: Type.Optional(Type.String({ minLength: 1, maxLength: 64 })),
           gpus: WantedGpus,
-          cores: Type.Optional(Type.Number({ exclusiveMinimum: 0, maximum: 4096 })),
-          rules: Type.Optional(Type.Literal('0.5'))
+          cores: Type.Optional(Type.Number({ exclusiveMinimum: 0, maximum: 4096 }))
         },
         closed
       )
@@ -336,8 +333,7 @@ export const TaskSpecSchema = Type.Object(
           programs: Type.Array(Type.String({ maxLength: 64 }), { maxItems: LIMITS.tools }),
           pythonModules: Type.Array(Type.String({ maxLength: 64 }), { maxItems: LIMITS.tools }),
           network: NetworkSchema,
-          cores: Type.Optional(Type.Number({ exclusiveMinimum: 0, maximum: 4096 })),
-          rules: Type.Optional(Type.Literal('0.5'))
+          cores: Type.Optional(Type.Number({ exclusiveMinimum: 0, maximum: 4096 }))
         },
         closed
       )

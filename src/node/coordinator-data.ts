@@ -1,5 +1,4 @@
 import { join } from 'node:path'
-import { attachExtension, type LoadExtension } from '../coordinator/extension.ts'
 import { JobLogs } from '../coordinator/io/job-logs.ts'
 import { sandboxSlots } from '../coordinator/io/run-block.ts'
 import { preloadPrograms } from '../coordinator/io/run-engine.ts'
@@ -42,7 +41,7 @@ const MEMORY_SHARE = 0.9
 export type CoordinatorData = Awaited<ReturnType<typeof openCoordinatorData>>
 
 /** Loads a coordinator's state from its data directory, and finds out what it can run itself. */
-export async function openCoordinatorData(start: NodeStart<CoordinatorOptions>, extend: LoadExtension | undefined) {
+export async function openCoordinatorData(start: NodeStart<CoordinatorOptions>) {
   const { options, opened } = start
   const { dataDir, log } = options
   const { signal } = start.closing
@@ -70,7 +69,6 @@ export async function openCoordinatorData(start: NodeStart<CoordinatorOptions>, 
   const state = await loadCoordinator(database, boot, config, systemClock.now()).catch((error: unknown) => {
     throw invalidLedgerError(error, dataDir)
   })
-  attachExtension(state, await extend?.(state, database))
   log.debug({ entries: state.ledger.head.seq, jobs: state.jobs.size }, STARTUP_STAGES.ledger)
   await issueOpeningBalance(options, database, state)
   const machine = await probing

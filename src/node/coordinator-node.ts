@@ -3,7 +3,6 @@ import { superseded } from '../coordinator/billing/takeover.ts'
 import { CoordinatorAccess } from '../coordinator/access/coordinator-access.ts'
 import { finishCoordinatorTurn, handleCoordinatorEvent } from '../coordinator/coordinator.ts'
 import type { CoordinatorEvent } from '../coordinator/events.ts'
-import type { LoadExtension } from '../coordinator/extension.ts'
 import { BlockRegistry } from '../coordinator/io/block-registry.ts'
 import { imageBlobStore, jobsWithInput } from '../coordinator/io/content/job-content.ts'
 import { JobContentLocks } from '../coordinator/io/content/job-locks.ts'
@@ -72,9 +71,9 @@ interface CoordinatorNode {
  * @throws NS_E_DATA_LOCKED if another node uses the data directory
  * @throws NS_E_DATA_CORRUPT if the database or ledger fails verification
  */
-export async function startCoordinator(options: CoordinatorOptions, extend?: LoadExtension): Promise<CoordinatorNode> {
+export async function startCoordinator(options: CoordinatorOptions): Promise<CoordinatorNode> {
   return await buildNode(options, async start => {
-    const data = await openCoordinatorData(start, extend)
+    const data = await openCoordinatorData(start)
     const { opened, identity, closing, failed } = data
     const later: Later = {
       transport: () => transport,
@@ -324,7 +323,7 @@ function startWatches(
     if (isFull !== (state.isFull ?? false)) loop.postPeriodic({ kind: 'disk', isFull })
     if (isFull === (io.isFull ?? false)) return
     io.isFull = isFull
-    for (const job of state.openJobs) changes.notify(job.record.id)
+    for (const job of state.unfinishedJobs) changes.notify(job.record.id)
   }
   opened.every('disk watch', DISK_POLL_MS, () => void reserve.spareBytes().then(reportDisk, () => undefined))
   opened.every('router watch', ROUTER_POLL_MS, () => {
@@ -342,7 +341,7 @@ async function openServices(
   later.commands.resolve(CommandService.open(io, dataDir, later.transport().dialCommands))
   const commands = opened.add('commands', await later.commands.promise)
   const hasWork = (): boolean =>
-    [...io.state.openJobs].some(({ record }) => record.pausedAt === undefined) ||
+    [...io.state.unfinishedJobs].some(({ record }) => record.pausedAt === undefined) ||
     commands.jobMachines().some(({ isBusy }) => isBusy)
   opened.add('sleep inhibitor', new KeepAwake('The coordinator runs jobs', hasWork))
   const access = new CoordinatorAccess(io, peer => commands.history.workOf(peer))

@@ -88,7 +88,7 @@ export class WalletFile {
     const coordinators = coordinatorAccounts(this.#state, systemClock.now()).map(account =>
       isFinal ? { ...account, connected: false, admitted: false } : account
     )
-    const wallet: WorkerWallet = { ...this.#state.extension?.walletFields, coordinators, days: daysOfWork(this.#state) }
+    const wallet: WorkerWallet = { coordinators, days: daysOfWork(this.#state) }
     const text = JSON.stringify(wallet)
     this.#rate.take(text.length, performance.now())
     if (text === this.#written) return

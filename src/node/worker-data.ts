@@ -10,7 +10,7 @@ import type { RunnerIsolation } from '../runtime/sandbox/isolation.ts'
 import type { OpenBlobStore } from '../storage/blob-store.ts'
 import { neededContent } from '../worker/attempt-lifecycle.ts'
 import { loadWorker } from '../worker/restore.ts'
-import type { LoadWorkerExtension, WorkerConfig, WorkerState } from '../worker/state.ts'
+import type { WorkerConfig, WorkerState } from '../worker/state.ts'
 import { claimDataDir, openNodeBlobs, openNodeStore, requireNoCoordinator } from './data-dir.ts'
 import { clampToHardware, ownNumericClass } from './machine-watch.ts'
 import { type LoadedSettings, readOwnerSettings } from './owner-watch.ts'
@@ -36,10 +36,7 @@ export interface WorkerData extends NodeStart<WorkerOptions> {
   readonly settings: LoadedSettings | undefined
 }
 
-export async function openWorkerData(
-  start: NodeStart<WorkerOptions>,
-  extend: LoadWorkerExtension | undefined
-): Promise<WorkerData> {
+export async function openWorkerData(start: NodeStart<WorkerOptions>): Promise<WorkerData> {
   const { options, opened } = start
   const { signal } = start.closing
   const { dataDir, log, ownerSettings } = options
@@ -53,7 +50,6 @@ export async function openWorkerData(
   const hardware = await readHardware(dataDir)
   const config = await configFor(options, hardware, isolation)
   const state = await loadWorker(store, nodeSigner(identity.peerId, identity.privateKey.raw), config, NOTHING_OFFERED)
-  state.extension = await extend?.(state, store)
   // drop cached apps and the input of tasks that died with the previous process
   await blobs.keepOnly(neededContent(state))
   // The next start would drop them too, but after `lend remove` there may be none.

@@ -22,7 +22,7 @@ import { imageDenied, runShareOf } from '../worker/owner/restrictions.ts'
 import { Previews } from '../worker/previews.ts'
 import { runPriceScript } from '../worker/price-script.ts'
 import { coordinatorAccounts, daysOfWork, workerStatus } from '../worker/reports.ts'
-import { type LoadWorkerExtension, type WorkerEvent, WorkerTurn, type TaskResult } from '../worker/state.ts'
+import { type WorkerEvent, WorkerTurn, type TaskResult } from '../worker/state.ts'
 import { TaskRunner } from '../worker/task-runner.ts'
 import { upgradeNotices } from '../worker/upgrades.ts'
 import { finishWorkerTurn, handleWorkerEvent } from '../worker/worker.ts'
@@ -57,9 +57,9 @@ const SIGNAL_LAG_MS = 300
  * Builds and starts a worker. Its components close in the reverse order.
  * @throws NS_E_DATA_LOCKED, NS_E_DATA_CORRUPT, or NS_E_ISOLATION if untrusted apps cannot be sandboxed
  */
-export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExtension): Promise<WorkerNode> {
+export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
   return await buildNode(options, async start => {
-    const data = await openWorkerData(start, extend)
+    const data = await openWorkerData(start)
     const { opened, state } = data
     const { dataDir, log } = options
     const caches = opened.add('user caches', await UserCaches.open(dataDir, log, () => state.owner.rules?.diskGib))

@@ -37,7 +37,6 @@ const BODIES: { readonly [K in Body]-?: readonly [field: number, encode: Encoder
   receiptAck: [23, wire.ReceiptAck.encode],
   settleRequest: [24, wire.SettleRequest.encode],
   refusal: [25, wire.Refusal.encode],
-  netting: [30, wire.Netting.encode],
   checkpoint: [31, wire.Checkpoint.encode],
   checkpointAck: [32, wire.CheckpointAck.encode],
   rollback: [33, wire.Rollback.encode],

@@ -4,8 +4,8 @@ import type { LossCause } from '../model/lost-time.ts'
 import type { PackageIndexes, PythonInstallation, PythonPackage, PythonPin } from '../model/python-env.ts'
 import type { FileQuery } from './caller-files.ts'
 
-// Messages of command jobs. Only nodes of one owner exchange them, and they trust each other. A receiver ignores types
-// and fields that it does not know; any other change needs a new protocol version.
+// Messages of command jobs. Only nodes of one owner exchange them, and they trust each other. Any change raises
+// PROTOCOL_VERSION.
 
 export const COMMAND_PROTOCOL = '/nightshift/commands/1.0.0'
 
@@ -13,13 +13,13 @@ export const COMMAND_PROTOCOL = '/nightshift/commands/1.0.0'
 export type SnapshotEntry = { readonly path: string } & (
   | { readonly kind: 'directory'; readonly mode: number; readonly mtimeMs: number }
   | { readonly kind: 'symlink'; readonly target: string }
-  /** `key` is a hash that identifies this version of the file; earlier releases send no `size` */
+  /** `key` is a hash that identifies this version of the file */
   | {
       readonly kind: 'file'
       readonly mode: number
       readonly mtimeMs: number
       readonly key: string
-      readonly size?: number
+      readonly size: number
     }
 )
 
@@ -35,8 +35,6 @@ export interface PythonRequest extends Pick<PythonInstallation, 'interpreter' | 
   readonly usesUv: boolean
   readonly pins: readonly PythonPin[]
   readonly indexes: PackageIndexes
-  /** replaces `indexes`, which then forbids all of them: workers of release 0.3 would confuse several indexes */
-  readonly severalIndexes?: PackageIndexes
   /** installed files of pinned packages, which a build takes instead of asking an index */
   readonly originals?: readonly OriginalPackage[]
   /** packages that must not be looked up by name */
@@ -88,8 +86,6 @@ export interface ViewOffer {
   /** by path: the content that commands find there instead of the caller's */
   readonly accountFiles?: Readonly<Record<string, string>>
   readonly directories: JobDirectories
-  /** it sends no credential for a prefetch; earlier releases cannot tell one from a read */
-  readonly knowsPrefetch?: boolean
 }
 
 export interface FileAnswer {
@@ -173,14 +169,6 @@ export interface WorkerOffer {
   readonly isSuspended: boolean
   /** its owner's rules allow no GPU work at the moment */
   readonly withholdsGpus?: boolean
-  /** absent from releases that would ignore `spec.persistent` */
-  readonly runsPersistent?: boolean
-  /** it keeps the work of resumable jobs, and saves checkpoints */
-  readonly resumes?: boolean
-  /** absent from releases that would ignore the message `timeout` */
-  readonly adjustsTimeouts?: boolean
-  /** absent from releases that would ignore `Assignment.needsPermits` */
-  readonly asksPermits?: boolean
   /** why it takes no work at the moment */
   readonly reason?: string
   /** its slots are an allocation, which `spec.parallel` must not oversubscribe */
@@ -248,7 +236,7 @@ export type WorkerJobMessage =
   | { readonly type: 'opened'; readonly nonce: string }
   /** It needs a snapshot or a nonce. After `ready`, it has given up the view and its commands */
   | { readonly type: 'remote'; readonly whyNoView?: string | undefined }
-  /** `gpus`: how many the job may use there; absent if the worker ignores `spec.gpus` */
+  /** `gpus`: how many the job may use there */
   | {
       readonly type: 'ready'
       readonly isLocal: boolean

@@ -110,8 +110,6 @@ const CHECKS: Checks = {
   resume: value => {
     if (value.receipt !== undefined) receipt('resume.receipt', value.receipt)
     if (value.seen !== undefined) incarnation('resume.seen', value.seen)
-    text('resume.ownership.owner', value.ownership?.owner ?? '', NAME_CHARS)
-    text('resume.ownership.signature', value.ownership?.signature ?? '', NAME_CHARS)
     attempts('resume.live', value.live, LIVE_ATTEMPTS)
     attempts('resume.paused', value.paused?.attempts ?? [], LIVE_ATTEMPTS)
   },
@@ -127,7 +125,6 @@ const CHECKS: Checks = {
     bytes('receiptAck.hash', value.hash, 32)
     bytes('receiptAck.signature', value.signature, 64)
   },
-  netting: value => text('netting.document', value.document, RECEIPT_BYTES),
   settleRequest: () => undefined,
   refusal: value => {
     if (value.seen !== undefined) incarnation('refusal.seen', value.seen)

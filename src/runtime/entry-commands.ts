@@ -3,7 +3,6 @@ import { pathProblem } from '../model/paths.ts'
 import type { Task, TaskIo } from '../model/task.ts'
 import type { TaskDirs } from './task-dirs.ts'
 import { APP_DIR } from './task-layout.ts'
-import { hasEarlierRules } from '../model/run-rules.ts'
 import { fileHead } from '../fs/file-head.ts'
 
 type Command = readonly string[]
@@ -19,7 +18,7 @@ const INTERPRETERS: Readonly<Record<string, readonly string[]>> = {
 }
 
 /** Linux reads no more of a `#!` line. */
-export const MAX_SHEBANG_BYTES = 256
+const MAX_SHEBANG_BYTES = 256
 
 /**
  * Commands that run a task's entry script, best first. The image's own entrypoint is not used.
@@ -27,7 +26,6 @@ export const MAX_SHEBANG_BYTES = 256
  */
 export async function entryCommandsOf(task: Task, { mounts }: TaskDirs): Promise<readonly Command[]> {
   const { entrypoint } = task
-  if (hasEarlierRules(task)) return entryCommands(entrypoint)
   const app = mounts.find(({ target }) => target === APP_DIR)
   const isRead = app !== undefined && isShellScript(entrypoint) && pathProblem(entrypoint) === undefined
   return entryCommands(

@@ -1,5 +1,4 @@
 import type { InputFile, Task, Variables } from '../model/task.ts'
-import { hasEarlierRules } from '../model/run-rules.ts'
 
 /** The bundle's path in the sandbox, and the working directory. */
 export const APP_DIR = '/app'
@@ -43,23 +42,13 @@ export function taskLayout(task: Task, imageEnv?: Variables): TaskLayout {
   const threads = task.container === undefined ? ONE_THREAD : threadCounts(task.container.cores)
   // each property added after a leading spread can create a hidden class that is never reused
   const env: Record<string, string> = { HOME: '/tmp', ...REPRODUCIBLE_ENV, ...threads }
-  if (imageEnv !== undefined && !hasEarlierRules(task))
-    for (const name of Object.keys(env)) if (isSetBy(imageEnv, name)) delete env[name]
+  if (imageEnv !== undefined) for (const name of Object.keys(env)) if (isSetBy(imageEnv, name)) delete env[name]
   Object.assign(env, task.env)
   env[task.input.directory] = inputDir
   env[task.output] = outputDir
   if (task.checkpointDir !== undefined || task.checkpointMemory !== undefined) env['CHECKPOINT_DIR'] = CHECKPOINT_DIR
   for (const { name, value } of extraDirs) env[name] = value
   return { inputDir, outputDir, extraDirs, env }
-}
-
-/** The variables for which an image's values take the place of other defaults. */
-export function overriddenDefaults(imageEnv: Variables, cores?: number): readonly string[] {
-  const defaults: Variables = { ...REPRODUCIBLE_ENV, ...threadCounts(cores) }
-  return Object.keys(imageEnv).filter(name => {
-    const usual = defaults[name.startsWith('LC_') ? 'LC_ALL' : name]
-    return usual !== undefined && usual !== imageEnv[name] && isSetBy(imageEnv, name)
-  })
 }
 
 /** An image is the same on every machine, so its variables take the place of the defaults. */

@@ -10,7 +10,6 @@ import type { Logger } from '../util/logger.ts'
 import { CONTAINER_SCRATCH_DIR, USER_CACHES_SUBDIR } from './containers/directories.ts'
 import { entriesBelow, isUnmeasurable } from './result-area.ts'
 import { makeTraversableDir } from './task-dirs.ts'
-import { changedDefaults } from '../util/changed-defaults.ts'
 
 /** Share of the node's disk limit for all caches. Images take up to half. */
 const DISK_SHARE = 1 / 4
@@ -80,7 +79,7 @@ export class UserCaches {
 
   /** The fields that give a task the cache of `user`. Platforms have separate caches, as their uids can differ. */
   forTask(user: string, { platform, limits }: Pick<Task, 'platform' | 'limits'>): Pick<Task, 'limits' | 'userCache'> {
-    if ((platform !== 'docker' && platform !== 'host') || !changedDefaults.keepsUserCaches) return { limits }
+    if (platform !== 'docker' && platform !== 'host') return { limits }
     const key = createHash('sha256').update(`${platform} ${user}`).digest('hex')
     const acquire = async (): Promise<OpenUserCache> => await this.#exclusive(async () => await this.#acquire(key))
     return { limits: { ...limits, cacheBytes: this.#quotaBytes }, userCache: { key, acquire } }

@@ -51,12 +51,8 @@ export interface LeasedTask {
   readonly cpus?: number
   /** the app gets no chunk number or count */
   readonly hidesPosition?: true
-  /** its job began under those, or its coordinator knows no others; see model/run-rules.ts */
-  readonly hasEarlierRules?: true
   /** of its job; set only by the owner's coordinators */
   readonly priority?: number
-  /** the coordinator understands pauses, so a long one need not evict the task */
-  readonly mayPause?: true
   /** set if the app saves checkpoints. `earlier` is another attempt's, to start from */
   readonly checkpoints?: CheckpointTerms & { readonly earlier?: BlobRef }
   /** the latest that this attempt has saved; see checkpoints.ts */
@@ -119,10 +115,8 @@ export interface FinishedAttempt extends Omit<
   | 'warm'
   | 'cpus'
   | 'hidesPosition'
-  | 'hasEarlierRules'
   | 'cacheUser'
   | 'priority'
-  | 'mayPause'
   | 'checkpoints'
   | 'checkpoint'
 > {
@@ -184,8 +178,13 @@ export function isBrief({ wallMs }: Usage): boolean {
 /** Finished attempts, by the same keys as in `WorkerState.attempts`. */
 export const ATTEMPTS = stored('attempt').collection<FinishedAttempt>(withBigints('price'))
 
+/** A stored record can have these flags too, which nothing reads. */
+type StoredCheckpointedTask = CheckpointedTask & { readonly mayPause?: true; readonly hasEarlierRules?: true }
+
 /** Unfinished attempts that have a checkpoint, by the same keys. */
-export const CHECKPOINTED_TASKS = stored('checkpointed').collection<CheckpointedTask>(withBigints('price'))
+export const CHECKPOINTED_TASKS = stored('checkpointed').collection<CheckpointedTask, StoredCheckpointedTask>(
+  withBigints('price')
+)
 
 /** Includes the coordinator, because attempt ids are only unique per coordinator. */
 export function localKey(coordinator: string, id: AttemptId): string {

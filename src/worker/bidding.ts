@@ -222,9 +222,6 @@ export function sendOffer(turn: WorkerTurn, peer: string): void {
       priceLevel: advertisedLevel(state),
       validForMs: OFFER_TTL_MS,
       freeFor: freeForMs(state, turn.date),
-      picksVariant: true,
-      followsRules: true,
-      acceptsRandomRounding: true,
       baseCredit: state.config.creditLimit,
       ...(state.offered.pinsCpus === true ? { pinsCpus: true } : {}),
       ...(suspended === undefined ? {} : { suspended })

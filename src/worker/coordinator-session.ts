@@ -20,7 +20,6 @@ import { onRecall, sendCommit } from './results.ts'
 import type { CoordinatorView, WorkerState, WorkerTurn } from './state.ts'
 import { announceCheckpoints, isPaused } from './checkpoints.ts'
 import { versionOfAgent } from '../model/versions.ts'
-import { knowsOnlyEarlierRules } from '../model/run-rules.ts'
 
 const HEARTBEAT_MS = 3000
 /**
@@ -39,7 +38,6 @@ export function onCoordinatorUp(turn: WorkerTurn, peer: string, network?: string
   const view: CoordinatorView = {
     peer,
     ...(network === undefined || !enforcesQuotas ? {} : { network }),
-    hasEarlierRules: knowsOnlyEarlierRules(agent),
     version: versionOfAgent(agent),
     admitted: false,
     bids: new BoundedMap(MAX_BIDS_PER_COORDINATOR),
@@ -58,7 +56,6 @@ function sendResume(turn: WorkerTurn, view: CoordinatorView): void {
   const receipt = highest(channel)
   turn.send(view.peer, {
     resume: {
-      ...turn.state.extension?.resumeFields(view.peer),
       // heartbeats list the rest
       live: liveAttempts(turn.state, view.peer).slice(0, MAX_ATTEMPTS_PER_MESSAGE),
       ...pausedAttempts(turn.state, view.peer),
@@ -86,7 +83,7 @@ function liveAttempts(state: WorkerState, coordinator: string): AttemptId[] {
 /** The field that marks live attempts as paused, if there are any. */
 function pausedAttempts(state: WorkerState, coordinator: string): { paused?: Paused } {
   const attempts = [...state.attempts.unfinished.values()]
-    .filter(attempt => attempt.coordinator === coordinator && attempt.mayPause === true && isPaused(state, attempt))
+    .filter(attempt => attempt.coordinator === coordinator && isPaused(state, attempt))
     .map(({ id }) => id)
   return attempts.length === 0 ? {} : { paused: { attempts: attempts.slice(0, MAX_ATTEMPTS_PER_MESSAGE) } }
 }

@@ -60,12 +60,8 @@ export function onLease(turn: WorkerTurn, peer: string, lease: Lease): void {
       ...(bid === undefined ? {} : { app: bid.announce.appName }),
       charged,
       ...(lease.priority !== undefined && hasOwnerAccess ? { priority: lease.priority } : {}),
-      ...(lease.mayPause === true ? { mayPause: true } : {}),
       ...(lease.checkpoints === undefined ? {} : { checkpoints: acceptedTerms(state, peer, lease.checkpoints) }),
       ...(lease.hidesPosition === true ? { hidesPosition: true } : {}),
-      ...((lease.hasEarlierRules ?? state.coordinators.get(peer)?.hasEarlierRules) === true
-        ? { hasEarlierRules: true }
-        : {}),
       ...(lease.warm === true ? { warm: true } : {}),
       ...((lease.cpus ?? 0) > 0 ? { cpus: lease.cpus } : {}),
       ...(lease.showAtOnce === true ? { showAtOnce: true } : {}),

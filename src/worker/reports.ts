@@ -254,7 +254,6 @@ export function coordinatorAccounts(state: WorkerState, now: number): readonly C
       limit: formatByc(creditFor({ state, now, tally }, coordinator).limit),
       lost: formatByc(lost),
       reputation,
-      ...state.extension?.accountFields(coordinator),
       ...(unfair === undefined ? {} : { unfair }),
       ...(view?.rejection === undefined ? {} : { rejection: view.rejection }),
       ...(proof === undefined ? {} : { proof })

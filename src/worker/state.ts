@@ -8,9 +8,9 @@ import type { Hardware, Isolation } from '../model/machine.ts'
 import type { MachineTools } from '../model/machine-tools.ts'
 import type { OwnerRules, PriceRules } from '../model/owner-rules.ts'
 import type { Reason } from '../model/reasons.ts'
-import type { BlobRef, Signer, Store } from '../model/services.ts'
+import type { BlobRef, Signer } from '../model/services.ts'
 import type { FailureClass, FailureCode, Usage } from '../model/task.ts'
-import type { Announce, Netting, Resume } from '../protocol/control.ts'
+import type { Announce } from '../protocol/control.ts'
 import { BoundedMap } from '../util/bounded-map.ts'
 import type { BatchMember } from '../verification/audit-draw.ts'
 import {
@@ -74,7 +74,6 @@ export interface WorkerState {
   readonly self: string
   config: WorkerConfig
   readonly signer: Signer
-  extension?: WorkerExtension
   readonly coordinators: Map<string, CoordinatorView>
   /** the names that coordinators gave themselves when they connected */
   readonly advertisedNames: BoundedMap<string, string>
@@ -138,8 +137,6 @@ export interface CoordinatorView {
   heartbeatIntervalMs?: number | undefined
   nextOfferMs: number
   nextSettleRequestMs: number
-  /** it is of release 0.5 or earlier; see model/run-rules.ts */
-  readonly hasEarlierRules?: boolean
   /** its release of Nightshift, and the download that it offers */
   readonly version?: string | undefined
   bundle?: BundleOffer | undefined
@@ -392,16 +389,3 @@ export interface AuctionView {
   /** `term`: price, time, failure or executions */
   readonly lostOn?: { readonly term: string; readonly by: string; readonly perMille: number }
 }
-
-/** Where bank and netting (compat/bank) plug into the core. Like the core it is deterministic and free of I/O. */
-export interface WorkerExtension {
-  /** added to wallet.json */
-  readonly walletFields: object
-  /** added to the report on a coordinator's account */
-  accountFields(coordinator: string): object
-  /** added to the resume message */
-  resumeFields(coordinator: string): Partial<Resume>
-  onNetting(turn: WorkerTurn, coordinator: string, netting: Netting): void
-}
-
-export type LoadWorkerExtension = (state: WorkerState, store: Store) => Promise<WorkerExtension>

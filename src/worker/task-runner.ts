@@ -41,7 +41,6 @@ import { runWithCheckpoints } from '../runtime/checkpoints/checkpointed-run.ts'
 import { watchPauses } from '../runtime/pause-watch.ts'
 import { checkpointingOf, type CheckpointServices } from './checkpoint-keeper.ts'
 import { ContentWaitTimer } from './content-wait-timer.ts'
-import { EARLIER_RULES } from '../model/run-rules.ts'
 
 interface TaskServices {
   readonly blobs: DurableBlobStore
@@ -292,7 +291,7 @@ export class TaskRunner {
     const { cores, gpus } = container ?? host ?? {}
     const memoryMiB = Math.max(MIN_APP_MEMORY_MIB, limits.memoryMiB)
     const needs = { platform, memoryMiB, cores, gpus: gpuCountOf(gpus), isWarm: this.#isWarm(ready.task) }
-    const permit = admission.enter({ ...needs, mayPause: ready.task.mayPause, ...shareOfLease(ready.task) }, signal)
+    const permit = admission.enter({ ...needs, mayPause: true, ...shareOfLease(ready.task) }, signal)
     this.#permits.set(ready.key, permit)
     let unwatch: (() => void) | undefined
     try {
@@ -456,10 +455,9 @@ function platformSettings(
   hasOwnerAccess: boolean
 ): { container?: ContainerTask; host?: HostTask } {
   const gpus = task.announced.gpus.length > 0 ? task.announced.gpus : task.announced.gpuCount
-  const rules = task.hasEarlierRules === true && ({ rules: EARLIER_RULES } as const)
-  if (platform === 'host' && host !== undefined) return { host: { ...host, ...rules, ...(gpus === 0 ? {} : { gpus }) } }
+  if (platform === 'host' && host !== undefined) return { host: { ...host, ...(gpus === 0 ? {} : { gpus }) } }
   if (platform !== 'docker') return {}
   if (container === undefined) throw new NightshiftError('NS_E_PROTOCOL', 'the task specification names no image')
   const isOwn = hasOwnerAccess && container.network === 'egress'
-  return { container: { ...container, ...rules, ...(isOwn && { isOwn }) } }
+  return { container: { ...container, ...(isOwn && { isOwn }) } }
 }

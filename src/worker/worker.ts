@@ -150,7 +150,6 @@ function onMessage(turn: WorkerTurn, peer: string, message: Message): void {
   if (view === undefined) return
   const isNewWork = message.lease !== undefined || message.announce !== undefined
   if (message.receipt !== undefined) onReceipt(turn, peer, message.receipt)
-  else if (message.netting !== undefined) turn.state.extension?.onNetting(turn, peer, message.netting)
   else if (message.resumeReply !== undefined) onResumeReply(turn, view, message.resumeReply)
   else if (view.admitted || (isDeniedByOwner(view) && !isNewWork)) onWorkMessage(turn, view, message)
   else declineWork(turn, view, message)

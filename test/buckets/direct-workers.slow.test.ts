@@ -2,7 +2,6 @@ import { writeFile } from 'node:fs/promises'
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFailed } from 'vitest'
 import type { JobView } from '../../src/model/job.ts'
 import { MIB } from '../../src/model/units.ts'
-import { builtRelease, mainOf } from '../upgrade/releases.ts'
 import { BucketRig, canRun, type ENDPOINTS, type Hashes } from './rig.ts'
 import { isProbe, refuseUnsignedHeaders, type SeenRequest } from './s3-proxy.ts'
 
@@ -71,14 +70,6 @@ describe.runIf(canRun('minio'))('the workers of a direct job', () => {
     await rig.startWorker('own2', ['--config', rig.path('settings.json')])
     await run('unwilling', 'public')
     expect(rig.proxy.seen.filter(it => it.isSigned && !isProbe(it))).toEqual([])
-  })
-
-  it('serves a worker of 0.5 through the coordinator', async () => {
-    await rig.startWorker('old', [], mainOf(await builtRelease('3d3c0707')))
-    rig.proxy.intercept = refuseUnsignedHeaders
-    await run('old', 'public')
-    expect(rig.proxy.seen.filter(it => it.isSigned && !isProbe(it))).toEqual([])
-    expect(rig.proxy.requests('GET', 'in/', false)).toHaveLength(COUNT)
   })
 
   it("does not point an own worker at a member's private endpoint, and keeps the output from other members", async () => {

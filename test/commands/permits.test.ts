@@ -8,10 +8,10 @@ const HOUR_MS = 3_600_000
 const EMPTY = { size: 0, data: '' }
 
 /** Two commands run on the desktop, and the laptop is idle. */
-function startJob(spec: Partial<CommandJobSpec> = {}, asksPermits = true) {
+function startJob(spec: Partial<CommandJobSpec> = {}) {
   const scheduler = new CommandScheduler({ name: 'test', cwd: '/', env: {}, network: true, ...spec })
   const join = (name: string): JobMachine => {
-    const machine = scheduler.join(name, { name, slots: 2, memoryMiB: 1024, isSuspended: false, asksPermits }, 0)
+    const machine = scheduler.join(name, { name, slots: 2, memoryMiB: 1024, isSuspended: false }, 0)
     const holdings = { commands: [], slots: [], revoked: [], isIntact: false }
     scheduler.adoption.ready(machine, 0, { isLocal: name === 'laptop', holdings })
     return machine
@@ -45,14 +45,11 @@ it.each([
   expect([plan(100_000), plan(200_000)]).toEqual([['run 2 on laptop'], [outcome]])
 })
 
-it.each([
-  [true, ['run 2 on laptop']],
-  [false, []]
-])('never copies a paused command that may have connected; its worker asks: %s', (asksPermits, copies) => {
-  const { desktop, plan, ask } = startJob({}, asksPermits)
-  if (asksPermits) ask(1, { kind: 'outside' })
+it('never copies a paused command that has connected', () => {
+  const { desktop, plan, ask } = startJob()
+  ask(1, { kind: 'outside' })
   desktop.offer = { ...desktop.offer, isSuspended: true, slots: 0 }
-  expect([...plan(1000), ...plan(HOUR_MS)]).toEqual(copies)
+  expect([...plan(1000), ...plan(HOUR_MS)]).toEqual(['run 2 on laptop'])
 })
 
 it('stops a second run on the same worker before it connects, but answers the first one twice', () => {

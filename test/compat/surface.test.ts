@@ -1,10 +1,9 @@
 import { beforeAll, describe, expect, it } from 'vitest'
-import { FORMER_NAMES } from '../../src/compat/fields.ts'
 import { declaredSurface } from './surface/declared.ts'
 import { missingFrom, readSnapshot, RELEASES, type Surface } from './surface/surface.ts'
 
 /** Reason codes of 7e27023: those that its routes get by translation, and two that nothing reports any more. */
-const FORMER_CODES = [...FORMER_NAMES.values(), 'ACCEPTED', 'NO_REVEAL']
+const FORMER_CODES = ['ACCEPTED', 'NO_REVEAL']
 
 describe('exports, codes, commands, flags and routes', () => {
   let current: Surface

@@ -40,7 +40,7 @@ it('limits concurrent input fetches per user without blocking other users', asyn
 
   // A removed job counts against no quota, so the queue must not retain it.
   const removed = new WeakRef(bench.io.state.jobs.get('j-eve-19') as object)
-  bench.io.state.openJobs.clear()
+  bench.io.state.unfinishedJobs.clear()
   bench.io.state.jobs.delete('j-eve-19')
   await runner.run({ sends: [], effects: [{ kind: 'stop', jobId: 'j-eve-19' }] } as unknown as Turn)
   expect(await isKept(removed)).toBe(false)

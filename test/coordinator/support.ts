@@ -132,7 +132,7 @@ export class Bench {
   async job(id: string, state: JobRecord['state'], input?: BlobRef, result: readonly FileRef[] = []): Promise<Job> {
     const job = newJob({ ...simulatedJob(id), state, createdAt: this.now })
     this.io.state.jobs.set(id, job)
-    if (!jobEnded(job.record.state)) this.io.state.openJobs.add(job)
+    if (!jobEnded(job.record.state)) this.io.state.unfinishedJobs.add(job)
     if (input === undefined) return job
     const chunk = newChunk(0, input, 2)
     job.chunks.push(chunk)

@@ -21,7 +21,7 @@ it('scans the open jobs once for many job views', async () => {
   const { state, access } = await openAccess()
   let scanCount = 0
   Object.assign(state, {
-    openJobs: new (class extends Set {
+    unfinishedJobs: new (class extends Set {
       override [Symbol.iterator]() {
         scanCount++
         return super[Symbol.iterator]()
@@ -36,7 +36,7 @@ it('scans the open jobs once for many job views', async () => {
     job.chunks.push(newChunk(0, { sha256: '', size: 1 }, 1))
     job.durations.add(60_000)
     state.jobs.set(id, job)
-    state.openJobs.add(job)
+    state.unfinishedJobs.add(job)
   }
   const ids = Array.from({ length: MANY }, (_, i) => `j-${i}`)
   ids.forEach(begin)

@@ -59,7 +59,7 @@ it('keeps jobs and keys through a wrong date, and follows its correction', async
     const journal = await readFile(join(nodes.dir, `journal-${isRestarted}`), 'utf8')
     const paidAt = Number([...journal.matchAll(/"at":(\d+)/g)].at(-1)?.[1])
     for (const date of [createdAt, endedAt, paidAt] as number[]) expectRecent(date)
-    expect((await api.call('GET', '/v1/status')).uptimeMs).toBeLessThan(HOUR)
+    expect((await api.call('GET', '/v1/computing/status')).uptimeMs).toBeLessThan(HOUR)
   }
 })
 

@@ -24,7 +24,7 @@ export function skipKeepAlives(
   const ms = gapMs - TICK_MS
   if (ms <= 0) return
   const bidMs = Math.floor(ms * Math.max(0, 1 - BID_CLOCK_MS_PER_TASK / taskMs))
-  for (const job of coordinator.openJobs) {
+  for (const job of coordinator.unfinishedJobs) {
     for (const { attempts } of chunksAt(job, job.active))
       for (const attempt of attempts)
         if (attemptIsLive(attempt.state) && connected.has(attempt.worker)) attempt.expiresAt += ms

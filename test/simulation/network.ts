@@ -317,8 +317,6 @@ export class SimulatedNetwork {
   #fromWorker(name: string, message: Message): void {
     if (message.heartbeat !== undefined && this.workers.get(name)?.behaviour.isSilent?.() === true)
       message.heartbeat.live = []
-    if (message.offer !== undefined && this.workers.get(name)?.behaviour.isOfRelease6 === true)
-      delete message.offer.acceptsRandomRounding
     const attempt = message.reveal?.attempt
     const lost = this.#lostReveals.get(name) ?? 0
     if (attempt === undefined || lost >= (this.workers.get(name)?.behaviour.losesReveals ?? 0)) {

@@ -22,8 +22,6 @@ export interface WorkerBehaviour {
   readonly slots?: number
   /** It has joined with `lend`, which gives the lab more credit. */
   readonly isLender?: boolean
-  /** Like workers up to 0.6, it does not announce that it accepts a draw without an audit. */
-  readonly isOfRelease6?: boolean
   /** default 4 */
   readonly cores?: number
   /** Returns wrong results, always or for selected tasks. */

@@ -35,10 +35,6 @@ beforeEach(() => {
   return () => void process.umask(umask)
 })
 
-// An in-process command leaves its JSON transform behind. Imported late, because loading reads FORCE_COLOR.
-const { transformJson } = await import('../../src/cli/output.ts')
-transformJson(value => value)
-
 const initial = { cwd: process.cwd(), exitCode: process.exitCode, env: { ...process.env } }
 afterAll(async () => {
   vi.useRealTimers()

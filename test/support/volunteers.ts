@@ -1,6 +1,6 @@
 import { chmod, cp, mkdir, writeFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
-import { builtRelease, exec, mainOf, ROOT } from '../upgrade/releases.ts'
+import { exec, mainOf, ROOT } from '../upgrade/releases.ts'
 import { archiveOf, busyboxLayer, makeImage } from '../containers/support/image.ts'
 import { until } from './command.ts'
 import { APP_DIR } from '../../src/runtime/task-layout.ts'
@@ -88,19 +88,7 @@ export class VolunteerPool {
     await writeFile(join(dir, 'bwrap'), bubblewrapWrapper(dir, kind), { mode: 0o755 })
   }
 
-  /** Installs a release where the machines can read it, and returns the directory of its command. */
-  async #installRelease(commit: string): Promise<string> {
-    const [release, copy] = [await builtRelease(commit), this.machines.path('..', commit)]
-    await mkdir(join(copy, 'bin'), { recursive: true })
-    const script = `cp -a ${release}/dist ${release}/package.json .; chmod +x dist/cli/main.js
-      ln -s ../program/node_modules; ln -s ../dist/cli/main.js bin/nightshift`
-    await exec('sh', ['-ec', script], { cwd: copy })
-    return join(copy, 'bin')
-  }
-
-  /** @param release the commit of an earlier release that their workers run */
-  async add(kinds: readonly CpuKind[], release?: string): Promise<void> {
-    const path = release === undefined ? '$PATH' : `${await this.#installRelease(release)}:$PATH`
+  async add(kinds: readonly CpuKind[]): Promise<void> {
     for (const kind of kinds) {
       const on = `host${this.names.length + 1}` as const
       this.names.push(on)
@@ -113,7 +101,7 @@ export class VolunteerPool {
       await writeFile(join(dir, 'lscpu'), lscpu, { mode: 0o755 })
       // the default profile would pause under the load of the others
       await this.machines.output(
-        `PATH=${dir}:${path}
+        `PATH=${dir}:$PATH
         nightshift config set profile always nice 0
         nightshift lend ${this.#invitation} --containers-of-others --name ${on}`,
         { on }

@@ -26,7 +26,6 @@ from ._script import Script
 from ._script_source import ScriptSource
 from ._settings import Values, changes_in, read_settings
 from ._values import Value, value_of
-from ._versions import is_release_0_3
 
 SHIPPED_PACKAGES = {"cloudpickle", "nightshift", "urllib3"}
 """Sent as source, so other machines need not have them."""
@@ -154,14 +153,13 @@ class Caller:
             if self._options.stores_results:
                 self._variable_digests |= {".".join(name): digest_of(value) for name, value in copied.items()}
         text = self._source.project_text = b"\n".join(source.text for source in local)
-        bases = [] if is_release_0_3() else classes  # Sending their subclasses would import their modules.
-        project = Project(self._snapshot.needs, bases, bool(_IMPORTS_MAIN.search(text)), bool(_UNPICKLES.search(text)))
+        project = Project(self._snapshot.needs, classes, bool(_IMPORTS_MAIN.search(text)), bool(_UNPICKLES.search(text)))
         self._script.use_project(project)
         return value_of(memoryview(pickle.dumps((self._imports(local), self._snapshot.modules))))
 
     def _imports(self, local: list[_Source]) -> list[str]:
         """The script's imports in its order, and the other modules of the project where they came in between."""
-        if self._source.is_launcher or is_release_0_3():
+        if self._source.is_launcher:
             return []
         position = {name: index for index, name in enumerate(sys.modules.copy())}
         names = self._source.imports()

@@ -41,8 +41,7 @@ class CarryOverNotice:
             self._is_given = True
             self._first_seen.clear()
             logging.getLogger("nightshift").warning(
-                "nightshift: a call has changed %s, and later calls in its interpreter see that, as in a process pool; "
-                "NIGHTSHIFT_COMPAT=0.3 gives each call its own copy",
+                "nightshift: a call has changed %s, and later calls in its interpreter see that, as in a process pool",
                 label_of(name),
                 extra={"topic": "carry-over"},
             )

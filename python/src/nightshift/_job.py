@@ -51,7 +51,6 @@ class CommandJob:
         http = self._http = Http(endpoint)
         created = http.json("POST", ROUTE, {"id": self.id, "spec": self._spec})
         self.id, self._blob_dir = created["id"], created["blobDir"]
-        self._can_stream = created.get("hasRequestStream", False)  # Not in release 0.3.
         self._stream = http.open("GET", f"{ROUTE}/{self.id}/events")
         self._socket = socket.socket(fileno=os.dup(self._stream.fileno()))
         self._stored.clear()
@@ -84,7 +83,7 @@ class CommandJob:
             return
         self._store_values()
         # A release must have taken effect before its value is stored again.
-        if self._can_stream and not close and "release" not in self._changes:
+        if not close and "release" not in self._changes:
             self._upload = self._upload or LineUpload(self._http.endpoint, f"{ROUTE}/{self.id}/request-stream")
             self._upload.send(self._changes)
         else:

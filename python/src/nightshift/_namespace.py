@@ -6,7 +6,7 @@ import logging
 import pickle
 from collections import defaultdict
 from collections.abc import Callable, Iterator
-from types import FunctionType, ModuleType
+from types import ModuleType
 from typing import Any
 
 from . import _definitions
@@ -17,7 +17,6 @@ from ._pickling import load_each
 from ._reducers import main_globals
 
 _ABSENT = object()
-_OUTDATED = b"outdated"
 _DEFAULTS = ("__defaults__", "__kwdefaults__")
 
 
@@ -60,18 +59,6 @@ class Namespace:
         outdated = {digest for name, digest in wanted.items() if self._needs(name, digest)}
         self._pending = {digest: group for digest, group in self._groups.items() if digest in outdated}
         self._selected = image
-
-    def forget_changes(self) -> None:
-        """Has the next image set each variable afresh, apart from the initializer's."""
-        for attribute in [name for name in self._versions[MAIN] if (MAIN, name) not in self._pinned]:
-            del self._versions[MAIN][attribute]
-            self._shelf.pop(attribute, None)
-        for key, obj in self._definitions.items():
-            self._versions[key] = dict.fromkeys(self._versions[key], _OUTDATED)
-            for attribute in list(vars(obj)) if type(obj) is FunctionType else ():
-                if (key, attribute) not in self._pinned:
-                    delattr(obj, attribute)
-        self._selected = None
 
     def variables(self) -> Iterator[tuple[Name, bytes, object]]:
         """The version and present value of the image's variables, apart from the initializer's and Python's own."""

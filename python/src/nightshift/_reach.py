@@ -14,7 +14,6 @@ from ._lazy_imports import is_lazy_import
 from ._needs import IDENTIFIER, CodeUse, Needs, use_of
 from ._reducers import main_globals
 from ._snapshot import Snapshot
-from ._versions import is_release_0_3
 
 ABSENT = object()
 SKELETON = "<skeleton>"
@@ -89,15 +88,6 @@ class Reach:
     def function_names(self) -> set[str]:
         return {code.name for code in self._code}
 
-    def named_submodules(self) -> list[ModuleType]:
-        """Those that the code reaches as attributes of a package, as in `xml.dom.minidom.parse`."""
-        modules = [value for value in self.bindings.values() if issubclass(type(value), ModuleType)]
-        found: list[Any] = list(modules)
-        for package in found:
-            names = (f"{package.__name__}.{word}" for word in sorted(self.words))
-            found += [sys.modules[name] for name in names if sys.modules.get(name) not in (None, *found)]
-        return found[len(modules) :]
-
     def _follow(self, needs: Needs, need: Need) -> None:
         names = set(needs.names)
         for code in needs.code - self._code:
@@ -161,7 +151,7 @@ class Reach:
         unpickles = project.unpickles or not self.words.isdisjoint(_UNPICKLERS)
         for name, value in everything.items():
             is_own_class = issubclass(type(value), type) and value.__module__ == "__main__"
-            if is_own_class and (unpickles or (not is_release_0_3() and any(map(_is_of_a_package, value.__mro__)))):
+            if is_own_class and (unpickles or any(map(_is_of_a_package, value.__mro__))):
                 names.add(name)
         return names & everything.keys()
 

@@ -24,7 +24,6 @@ from ._pickling import dump_result, load_each
 from ._reducers import main_globals
 from ._settings import AppliedSettings, Changes
 from ._time_limit import TimeLimit
-from ._versions import is_release_0_3
 
 if TYPE_CHECKING:
     from ._bootstrap import Channel, Parts, Request, SourceFinder, Task
@@ -80,7 +79,6 @@ class Runner:
         self._late_imports: tuple[object, bytes] = None, b""
         self._namespace = Namespace(self._fetch)
         self._carry_over = CarryOverNotice(self._namespace.variables)
-        self._copies_for_each_call = False
         self._settings = AppliedSettings()
         self._wanted_settings: Changes = {}
         self._state = b""
@@ -105,8 +103,6 @@ class Runner:
 
     def run(self, task: Task) -> None:
         sources, variables, state, initializer, calls = task
-        if self._is_spent:  # A worker of release 0.3 does not replace the process.
-            self._channel.restart()
         self._update_sources(sources)
         self._update_modules(variables)
         self._report = {}
@@ -172,8 +168,7 @@ class Runner:
                 except BaseException as error:
                     return INITIALIZER_FAILED, self._dump_exception(error)
             self._prepare(image)
-            if not self._copies_for_each_call:
-                self._carry_over.before_call()
+            self._carry_over.before_call()
             with self._limits():
                 result = self._call(parts)
             return STORABLE + self._imported_files() if self._options.stores_results else RETURNED, dump_result(result)
@@ -187,8 +182,6 @@ class Runner:
 
     def _prepare(self, image: tuple[str | None, bytes]) -> None:
         """In the order of a script: imports, then definitions and globals, then settings."""
-        if self._copies_for_each_call:
-            self._namespace.forget_changes()
         self._namespace.select(image)
         if self._imports is not None:
             imports, self._imports = self._imports, None
@@ -282,7 +275,6 @@ class Runner:
             self._replaced_env.setdefault(name, os.environ.pop(name, None))
             if value is not None:
                 os.environ[name] = value
-        self._copies_for_each_call = is_release_0_3()
         self._state = pickled
 
     def _locate(self, path: str) -> str:

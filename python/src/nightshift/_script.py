@@ -29,7 +29,6 @@ from ._reducers import main_globals
 from ._script_source import ScriptSource
 from ._snapshot import Snapshot
 from ._values import TooLargeError
-from ._versions import is_release_0_3
 from ._witness import Witness, is_constant
 
 MAX_POSSIBLE_BYTES = 16 * 1024**2
@@ -126,9 +125,9 @@ class SnapshotCache:
         if is_lazy_import(value):
             statements = self._source.imports_of(name[1])
             return LazyImport(name[1], value, statements) if statements else None
-        cannot_be_copied = type(value) is object or (own.error and not isinstance(own.error, TooLargeError))
-        if (cannot_be_copied or not is_release_0_3()) and (link := self._modules.link_to(value)):
+        if link := self._modules.link_to(value):
             return link
+        cannot_be_copied = type(value) is object or (own.error and not isinstance(own.error, TooLargeError))
         origin = self._source.origin_of(name[1], value) if name[0] == MAIN and cannot_be_copied else None
         return ModuleVariable(origin) if origin else None
 
@@ -221,11 +220,7 @@ class Script:
             if snapshot.has_generator and need < Need.POSSIBLE and name[1] not in self._set_by_initializer:
                 self._warn(GENERATOR_WARNING % label_of(name))
         self._add_groups(contents, sent, reach)
-        if is_release_0_3():  # Workers do not repeat the script's imports.
-            names = [(MAIN, "__submodules__")]
-            digest, parts = self._pickle_group(names, (Snapshot([reach.named_submodules()], True),))
-            contents.groups[digest] = Group(tuple(names), parts, is_required=True)
-        elif assigned := reach.assigned - self._set_by_initializer:
+        if assigned := reach.assigned - self._set_by_initializer:
             _assignments.watch(self._source.assigned_again(assigned, reach.function_names))
         for message in self._source.unshared_settings(reach.words, self._initializer_words, reach.function_names):
             self._warn(message)

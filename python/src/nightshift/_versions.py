@@ -1,8 +1,7 @@
-"""What depends on the version of Python, or on the release that a program was written for."""
+"""What depends on the version of Python."""
 
 import functools
 import logging
-import os
 import sys
 
 NEWEST_TESTED_PYTHON = (3, 15)
@@ -19,6 +18,3 @@ def warn_of_untested_python() -> None:
         )
 
 
-def is_release_0_3() -> bool:
-    """That release gave each call its own copy of the script's state, and imported only what the call used."""
-    return os.environ.get("NIGHTSHIFT_COMPAT") in ("0.3", "0.3.0")

@@ -7,7 +7,6 @@ import {
   CommandSchema,
   ProcessRequestSchema,
   ResumptionSchema,
-  SpecExtensionSchema,
   ValueHash
 } from '../../model/command.ts'
 import { NightshiftError } from '../../model/errors.ts'
@@ -36,7 +35,6 @@ const Progress = Type.Object(
 const NewJob = Type.Object({
   spec: CommandJobSpecSchema,
   progress: Type.Optional(Progress),
-  ...SpecExtensionSchema.properties,
   ...ResumptionSchema.properties,
   ...Batch.properties
 })
@@ -90,18 +88,11 @@ export function commandRoutes(server: Routes, { commands, pools }: NodeService):
     '/commands',
     about("Run commands in a directory of the coordinator's machine", { body: NewJob, bodyLimit }),
     async ({ body }) => {
-      const { spec, maxOutsideRuns, resourceLimits } = body
-      const created = await commands.create({ ...spec, maxOutsideRuns, resourceLimits }, body)
+      const created = await commands.create(body.spec, body)
       if ((body.id ?? body.progress) !== undefined) commands.history.markResumable(created.id, body.progress)
       if (body.oneAtATime === true) commands.job(created.id).runOneAtATime()
       commands.job(created.id).submit(body.commands ?? [], body.close === true)
-      return {
-        ...created,
-        commitLog: commands.history.commitLogOf(created.id),
-        hasRequestStream: true,
-        hasReruns: true,
-        countsOutsideRuns: true
-      }
+      return { ...created, commitLog: commands.history.commitLogOf(created.id) }
     }
   )
   server.post(

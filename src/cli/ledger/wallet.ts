@@ -13,16 +13,7 @@ import { saveLogin } from '../access/login.ts'
 import { queryOf } from '../connection.ts'
 import { defineCoupons } from './coupon.ts'
 import { addCommand, coordinatorCommands, integerInRange, parseNonNegativeInt, type Run } from '../options.ts'
-import {
-  type Columns,
-  type CommandOptions,
-  EXIT,
-  type Format,
-  print,
-  printJson,
-  printResult,
-  printRows
-} from '../output.ts'
+import { type Columns, type CommandOptions, EXIT, type Format, print, printResult, printRows } from '../output.ts'
 import { exactTime, roundedAmount } from '../../util/format.ts'
 import { DAY_MS } from '../../model/units.ts'
 import { ignoreCodes } from '../../util/fallible.ts'
@@ -233,10 +224,7 @@ async function earnings(command: CommandOptions & { readonly days: number }): Pr
 
 async function printWorkers(command: CommandOptions): Promise<void> {
   const client = await findCoordinator(command.data)
-  const read = async (name: string) => await client.get<{ workers: readonly WorkerAccount[] }>(`/v1/wallet/${name}`)
-  // "peers" adds bank and netting data; older coordinators lack that route.
-  if (command.output === 'json') return printJson(await read('peers').catch(async () => await read('workers')))
-  const { workers } = await read('workers')
+  const { workers } = await client.get<{ workers: readonly WorkerAccount[] }>('/v1/wallet/workers')
   printRows(command.output, 'workers', workers, {
     worker: row => shortPeer(row.worker),
     state: row =>

@@ -1,5 +1,4 @@
 import { fstatSync } from 'node:fs'
-import { changedDefaults } from '../../util/changed-defaults.ts'
 
 export type StreamName = 'stdout' | 'stderr'
 
@@ -32,7 +31,6 @@ function divert(name: StreamName, sink: Sink): void {
  * ended with it, is diverted to `sink`. Files stay as they are.
  */
 export function surviveHangup(sink: Sink): void {
-  if (!changedDefaults.survivesHangup) return
   let hasHungUp = false
   process.on('SIGHUP', () => (hasHungUp = true))
   for (const name of STREAMS) {
@@ -57,5 +55,5 @@ export function surviveHangup(sink: Sink): void {
  */
 export function ignoreHangupUnderNohup(): void {
   const hasTerminal = process.stdout.isTTY || process.stderr.isTTY
-  if (changedDefaults.survivesHangup && !hasTerminal && !fstatSync(0).isFIFO()) process.on('SIGHUP', () => undefined)
+  if (!hasTerminal && !fstatSync(0).isFIFO()) process.on('SIGHUP', () => undefined)
 }

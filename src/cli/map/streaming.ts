@@ -2,7 +2,6 @@
 import { fstatSync } from 'node:fs'
 import type { CommandMode } from '../../commands/client/types.ts'
 import type { InputSource } from '../../commands/client/template/inputs.ts'
-import { changedDefaults } from '../../util/changed-defaults.ts'
 import type { MapOptions } from './options.ts'
 
 /** The replacement strings of `--plus` that depend on the number of commands. */
@@ -15,7 +14,6 @@ export function mayStream(
   options: MapOptions,
   mode: CommandMode
 ): boolean {
-  if (!changedDefaults.streamsInput) return false
   const [source, ...others] = sources
   if (source?.kind !== 'lines' || source.file !== '-' || others.length > 0 || mode === 'isolated') return false
   const { detach, dryRun, resume, resumeFailed, shuf, csv, X, m, xargs, block = 1, halt } = options

@@ -103,12 +103,8 @@ async function list(command: CommandOptions & { readonly show?: readonly ColumnS
     ...(nodes.some(({ outdated }) => outdated) && { version: versionText }),
     ...(nodes.some(node => publicNamesText(node) !== '') && { 'public name': publicNamesText })
   })
-  if (nodes.some(({ trusted, needsAuditPerBatch }) => !trusted && needsAuditPerBatch)) say(OLD_VOLUNTEERS)
   if (sharedAddress !== undefined) say(`${sharedAddressText(sharedAddress)}; ${sharedAddressRemedy(sharedAddress)}`)
 }
-
-const OLD_VOLUNTEERS =
-  'on volunteers with 0.6 or earlier, every task of 30 s or more runs twice, not one in twenty: ask them to upgrade'
 
 function stateOf({ dismissed, banned, own, trusted, connected, vouched }: MachineView): string {
   if (dismissed) return connected ? 'dismissed' : 'dismissed, away'

@@ -4,7 +4,6 @@ import type { ServedWorkerOptions } from '../../api/worker.ts'
 import { faultyWorker, type WorkerFaults } from '../../cluster/chaos/faults.ts'
 import { enterDelegatedScope } from '../../runtime/programs/systemd-scope.ts'
 import { detectIsolation } from '../../runtime/sandbox/isolation.ts'
-import { type LegacyWorkerFlags, withLegacyFlags } from '../../compat/worker-options.ts'
 import { parseByc } from '../../model/bytechip.ts'
 import { errorMessage } from '../../model/errors.ts'
 import { PROFILES } from '../../model/owner-rules.ts'
@@ -82,7 +81,7 @@ function hidden(flags: string, description: string): Option {
   return new Option(flags, description).hideHelp()
 }
 
-interface WorkerCommand extends LendingCommand, LegacyWorkerFlags {
+interface WorkerCommand extends LendingCommand {
   readonly slots?: number
   readonly priceLevel?: number
   readonly creditLimit?: string
@@ -120,7 +119,7 @@ async function runWorker(given: WorkerCommand): Promise<void> {
       : { isGiven: command.containersOfOthers === true, needsCgroups: command.needsCgroups }
   if (consent.isGiven || isBackgroundNode(command)) await enterDelegatedScope()
   const options = workerOptions({ ...command, containersOfOthers: consent.isGiven, needsCgroups: consent.needsCgroups })
-  const node = await serveWorker(withLegacyFlags(options, command))
+  const node = await serveWorker(options)
   await consent.remember?.().catch((error: unknown) => say(`the answer could not be saved: ${errorMessage(error)}`))
   const status = node.status()
   const isOpen = status.containersRefused === undefined
@@ -152,7 +151,7 @@ async function runWorker(given: WorkerCommand): Promise<void> {
 
 async function runWorkerPool(command: WorkerCommand, count: number): Promise<void> {
   const { serveWorkerPool } = await import('../../api/worker-pool.ts')
-  const pool = await serveWorkerPool(count, withLegacyFlags(workerOptions(command), command))
+  const pool = await serveWorkerPool(count, workerOptions(command))
   const members = pool.workers.map(({ node, dataDir }) => ({
     peerId: node.peerId,
     addresses: node.addresses(),

@@ -25,7 +25,6 @@ const INHERITED_VARIABLES = [
   'JAVA_HOME',
   'DOCKER_CONFIG',
   'NODE_EXTRA_CA_CERTS',
-  'NIGHTSHIFT_COMPAT',
   ...['HTTP_PROXY', 'HTTPS_PROXY', 'ALL_PROXY', 'NO_PROXY'].flatMap(name => [name, name.toLowerCase()]),
   TEAM_FOLDERS
 ]

@@ -12,7 +12,7 @@ import { directExec } from './template/direct-exec.ts'
 import { ConflictResolver } from './conflicts/resolver.ts'
 import { keepEarlierTry } from './earlier-tries.ts'
 import { eventGroups } from './event-groups.ts'
-import { jobSpec, specExtension } from './job-spec.ts'
+import { jobSpec, maxOutsideRuns } from './job-spec.ts'
 import { commandLabel } from './notices.ts'
 import type { CommandSession } from './session.ts'
 import type { PlannedTask } from './tasks.ts'
@@ -92,7 +92,7 @@ export class CommandJob<C extends FilledCommand> {
     this.#client = client
     this.#request = request
     this.#session = session
-    this.#resolver = new ConflictResolver(session, specExtension(request).maxOutsideRuns)
+    this.#resolver = new ConflictResolver(session, maxOutsideRuns(request))
     this.#tasks = new Map(tasks.map(task => [task.command.seq, task]))
     const connect = async (): Promise<JobClient> => (this.#client = await client.reconnect())
     this.#following = { connect, signal: session.signal, onAway: session.events.onAway }
@@ -177,7 +177,6 @@ export class CommandJob<C extends FilledCommand> {
     const page = mayHaveActed ? { close: false } : this.#nextPage()
     const created = await this.#post<Wire.CreatedCommandJob & { readonly commitLog?: string }>(ROUTE, {
       spec,
-      ...specExtension(this.#request),
       oneAtATime: this.#isOneAtATime,
       id,
       readerTimeoutMs: isDetached === true ? DETACHED_READER_TIMEOUT_MS : undefined,
@@ -267,7 +266,7 @@ export class CommandJob<C extends FilledCommand> {
     this.#submittedAt.delete(seq)
     this.#decoders.delete(seq)
     const isInPlace = this.#request.inPlace === true
-    addNotices(session.context, result, isInPlace)
+    addNotices(session.context, result)
     try {
       if (result.earlier !== undefined)
         await keepEarlierTry(session.context, task, earlierTryOf(result.earlier, this.#job.blobDir))
@@ -276,13 +275,9 @@ export class CommandJob<C extends FilledCommand> {
         wasSent: result.usedSnapshot && ((path: string) => this.#wasSent(task, path)),
         effects: isInPlace ? observedEffects(session.context, task) : undefined
       }
-      // A coordinator of release 0.4 does not count them.
-      const assumedRuns = this.#job.countsOutsideRuns !== true && Boolean(this.#request.network) ? result.attempts : 0
-      const { fileAccesses: accesses, outsideRuns = assumedRuns } = result
+      const { fileAccesses: accesses, outsideRuns = 0 } = result
       if (outsideRuns > 1) session.context.notices.file('repeated', commandLabel(task.command))
-      if (this.#job.hasReruns === true)
-        await this.#resolver.take({ task, result: received, accesses, outsideRuns, submittedAt })
-      else await session.take(task, received)
+      await this.#resolver.take({ task, result: received, accesses, outsideRuns, submittedAt })
     } catch (error) {
       // A restart takes the blobs with it. Then this throws, and the command is resubmitted.
       await this.#post(`${ROUTE}/${this.#job.id}/ack`, { seqs: [] })

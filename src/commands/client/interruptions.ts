@@ -1,6 +1,6 @@
 // What a client does when the coordinator has lost its record of which commands had started.
 import { NightshiftError } from '../../model/errors.ts'
-import { specExtension } from './job-spec.ts'
+import { maxOutsideRuns } from './job-spec.ts'
 import type { Notices } from './notices.ts'
 
 export function interruptedInPlace(cause: unknown): NightshiftError {
@@ -11,9 +11,9 @@ export function interruptedInPlace(cause: unknown): NightshiftError {
 }
 
 /** @throws NS_E_ABORTED if no request may be repeated */
-export function reportUnknownEffects(request: Parameters<typeof specExtension>[0], notices: Notices): void {
+export function reportUnknownEffects(request: Parameters<typeof maxOutsideRuns>[0], notices: Notices): void {
   const problem = 'the job was interrupted, and it is not known which unfinished commands had sent requests'
-  if (specExtension(request).maxOutsideRuns !== 1) return notices.line(`${problem}; they ran again`)
+  if (maxOutsideRuns(request) !== 1) return notices.line(`${problem}; they ran again`)
   throw new NightshiftError('NS_E_ABORTED', problem, {
     remedy: 'check that, then run the same line with --resume; after "nightshift up", jobs keep such a record'
   })

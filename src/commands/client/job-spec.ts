@@ -1,6 +1,6 @@
 import { statSync } from 'node:fs'
 import { delimiter } from 'node:path'
-import type { CommandJobSpec, SpecExtension } from '../../model/command.ts'
+import type { CommandJobSpec } from '../../model/command.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { softLimits } from '../shared/resource-limits.ts'
 import { NESTING_VARIABLE } from './nesting.ts'
@@ -39,6 +39,8 @@ export function jobSpec<C extends FilledCommand>(
     placement: request.placement,
     parallel: jobs === undefined ? undefined : Math.min(jobs, LIMITS.parallelCommands),
     needsView: request.isChained,
+    maxOutsideRuns: maxOutsideRuns(request),
+    resourceLimits: request.resourceLimits ?? softLimits(),
     lockstep: (needsFreshView && request.inPlace !== true) || request.halt !== undefined,
     tries: request.tries,
     okCodes: request.okCodes?.slice(),
@@ -56,9 +58,8 @@ export function jobSpec<C extends FilledCommand>(
 }
 
 /** A workflow's engine retries failures itself, so its single try is no limit that the user has set. */
-export function specExtension(request: Pick<CommandRequest, 'tries' | 'isChained' | 'resourceLimits'>): SpecExtension {
-  const { tries, isChained, resourceLimits = softLimits() } = request
-  return { maxOutsideRuns: isChained === true ? undefined : tries, resourceLimits }
+export function maxOutsideRuns({ tries, isChained }: Pick<CommandRequest, 'tries' | 'isChained'>): number | undefined {
+  return isChained === true ? undefined : tries
 }
 
 /** See `sharingOf` and `localhostOf`. */

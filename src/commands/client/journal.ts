@@ -156,7 +156,7 @@ export class Journal {
   readonly appended = new Map<string, AppendedRange[]>()
   /** where this run and earlier ones have hidden backups */
   readonly backupRoots = new Set<string>()
-  readonly openJobs = new Map<string, RecordedJob>()
+  readonly unfinishedJobs = new Map<string, RecordedJob>()
   readonly legacyExitCodes = new Map<string, number>()
   readonly legacyOutputs: Extract<LegacyNote, { paths: unknown }>[] = []
   /** those of the job's current round */
@@ -188,8 +188,8 @@ export class Journal {
 
   #load(note: Note): void {
     if ('type' in note) this.#loadRunNote(note.run, note)
-    else if ('job' in note) this.openJobs.set(note.job, note)
-    else if ('over' in note) this.openJobs.delete(note.over)
+    else if ('job' in note) this.unfinishedJobs.set(note.job, note)
+    else if ('over' in note) this.unfinishedJobs.delete(note.over)
     else if ('paths' in note) this.legacyOutputs.push(note)
     else this.legacyExitCodes.set(note.command, note.exitCode)
   }

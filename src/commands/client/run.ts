@@ -52,8 +52,8 @@ async function takesCommandJobs(client: JobClient): Promise<boolean> {
     const { machines, unsupported } = await client.get<CommandCapacity>('/v1/computing/commands/capacity')
     return machines.length > 0 || unsupported.length === 0
   } catch (error) {
-    // A coordinator before release 0.3 has no such route, and later ones refuse it to API keys.
-    if (['NS_E_USAGE', 'NS_E_FORBIDDEN'].includes(asNightshiftError(error).code)) return false
+    // The route is closed to API keys.
+    if (asNightshiftError(error).code === 'NS_E_FORBIDDEN') return false
     throw error
   }
 }
@@ -127,7 +127,7 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
     if (mode !== 'isolated' && request.isChained !== true) this.#variables = new VariableRecorder(this.#list, journal)
     const isFresh = request.resume === undefined && !journal.isContinued
     this.#resumption = isFresh ? undefined : new Resumption(journal, this.#list, request.resume)
-    this.#legacyKeys = journal.legacyExitCodes.size + journal.openJobs.size === 0 ? [] : this.#list.legacyKeys()
+    this.#legacyKeys = journal.legacyExitCodes.size + journal.unfinishedJobs.size === 0 ? [] : this.#list.legacyKeys()
     this.#verdicts = this.#list.tasks.map((task, i) => this.#resumption?.verdict(task, this.#legacyKeys[i]) ?? 'run')
     this.pending = request.commands.filter((_, i) => this.#verdicts[i] !== 'done' && this.#verdicts[i] !== 'counted')
     this.skipped = this.#tasks('done').length
@@ -330,7 +330,7 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
     )
       session.events.onNotice?.(`${trust === 'local' ? 'with --trust local' : 'on these nodes'} ${ISOLATED_NOTICE}`)
     const adoptsAll = this.#request.resume !== undefined && !this.#journal.isShared
-    const earlier = [...this.#journal.openJobs.values()].filter(
+    const earlier = [...this.#journal.unfinishedJobs.values()].filter(
       ({ owner }) => adoptsAll || owner === this.#journal.job.id
     )
     if (isIsolated || earlier.length > 0) {

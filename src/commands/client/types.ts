@@ -145,7 +145,7 @@ export interface CommandRequest<C extends FilledCommand = FilledCommand> extends
   readonly template: { readonly words: readonly string[]; readonly mark?: string | undefined }
   /** of the job */
   readonly name: string
-  /** see `SpecExtension`; default: those of this process */
+  /** see `CommandJobSpec`; default: those of this process */
   readonly resourceLimits?: Readonly<Record<string, number>> | undefined
   /** default: a new one */
   readonly job?: JobRun | undefined

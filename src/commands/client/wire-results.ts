@@ -59,14 +59,11 @@ export function earlierTryOf(result: Wire.CommandResult, blobDir: string): Earli
 }
 
 /** Tells the user what went differently than in a shell. */
-export function addNotices({ notices, list }: CommitContext, result: Wire.CommandResult, isInPlace: boolean): void {
-  const { notes = [], discarded = [], uncarried = [], failure } = result
+export function addNotices({ notices, list }: CommitContext, result: Wire.CommandResult): void {
+  const { notes = [], discarded = [], uncarried = [] } = result
   for (const note of notes) notices.line(note)
   for (const path of discarded) notices.file(isAbsolute(path) ? 'discarded' : 'cutShort', path)
   for (const { what, path } of uncarried) notices.file(what, list.root.display(path))
-  // Workers of earlier releases do not name the files.
-  if (failure?.code === 'TIMEOUT' && !isInPlace && discarded.every(isAbsolute))
-    notices.file('cutShort', 'any files that a timed-out command wrote')
 }
 
 /** In place there is no change set: a change to what the command names counts as its own. */

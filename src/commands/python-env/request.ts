@@ -4,7 +4,7 @@ import { isWithin } from '../../fs/entries.ts'
 import type { CommandJobSpec, CommandSpec } from '../../model/command.ts'
 import { errorMessage } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
-import type { PythonInstallation, PythonPin } from '../../model/python-env.ts'
+import type { PythonInstallation } from '../../model/python-env.ts'
 import type { PythonRequest } from '../../protocol/commands.ts'
 import { yieldIfBusy } from '../../util/yield.ts'
 import { PythonUsage, SYSTEM_PROGRAMS } from './detect.ts'
@@ -74,7 +74,7 @@ export async function describePython(
     paths: found.paths,
     sources,
     projectDirs,
-    ...indexesOf(project, needed),
+    indexes: indexesOf(project),
     originals: await listOriginals(found.packages, needed),
     files: files.entries,
     buildProducts: buildProducts.entries,
@@ -82,14 +82,9 @@ export async function describePython(
   }
 }
 
-function indexesOf(
-  project: PythonProject,
-  needed: readonly PythonPin[]
-): Pick<PythonRequest, 'indexes' | 'severalIndexes'> {
-  const indexes = { ...project.indexes, findLinks: project.indexes.findLinks.filter(link => !isAbsolute(link)) }
-  const isBound = needed.some(({ index }) => index !== undefined && index.url !== indexes.url)
-  if (!isBound && indexes.extraUrls.length === 0) return { indexes }
-  return { indexes: { noIndex: true, extraUrls: [], findLinks: [] }, severalIndexes: indexes }
+/** Local `--find-links` directories travel as archives. */
+function indexesOf({ indexes }: PythonProject): PythonRequest['indexes'] {
+  return { ...indexes, findLinks: indexes.findLinks.filter(link => !isAbsolute(link)) }
 }
 
 async function findUsage(

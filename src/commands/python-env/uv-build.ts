@@ -55,7 +55,7 @@ class VenvBuild {
     this.#options = options
     const wheels = request.archives.map(({ path }) => basename(path)).filter(name => name.endsWith('.whl'))
     this.#choice = {
-      indexes: request.severalIndexes ?? request.indexes,
+      indexes: request.indexes,
       env: options.env,
       pipOptions: venv.pipOptions,
       inArchives: new Set(wheels.map(name => name.replace(/-.*/, '').replaceAll(/[_.]+/g, '-').toLowerCase()))

@@ -149,7 +149,6 @@ export class Adoption {
       if (!isIntact && task.state !== 'done') this.#job.countLoss(machine, task, now)
       this.#job.unassign(machine, seq)
       if (isIntact) task.attempts--
-      if (isIntact) this.#job.outsideRuns.refund(machine, seq)
       if (mayHaveRunInPlace && task.state !== 'done') this.#job.failInPlace(task, machine, now)
       else this.#job.requeueIfUnheld(task)
     }

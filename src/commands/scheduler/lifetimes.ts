@@ -30,8 +30,7 @@ export class LifetimeFilter {
   /** @param task default: one that has not run yet */
   fits({ offer }: JobMachine, now: number, task?: CommandTask): boolean {
     if (offer.freeUntil === undefined) return true
-    const savesCheckpoints = this.#hasCheckpoints && offer.resumes === true
-    return offer.freeUntil - now > (savesCheckpoints ? MIN_STRETCH_MS : this.#neededMs(task))
+    return offer.freeUntil - now > (this.#hasCheckpoints ? MIN_STRETCH_MS : this.#neededMs(task))
   }
 
   /** @param retries the waiting commands; empty if any of them has not run yet */

@@ -1,5 +1,4 @@
 import type { CommandJobSpec } from '../../model/command.ts'
-import type { JobMachine } from './task.ts'
 
 /** Counts the runs of each command that may have had effects outside its files. */
 export class OutsideRuns {
@@ -30,15 +29,5 @@ export class OutsideRuns {
 
   isExhausted(seq: number): boolean {
     return this.of(seq) >= (this.#spec.maxOutsideRuns ?? Infinity)
-  }
-
-  /** A worker of an earlier release does not ask, so there every run with the network counts from its assignment. */
-  isAssumedOn({ offer }: JobMachine): boolean {
-    return this.areCounted && this.#spec.network === true && offer.asksPermits !== true
-  }
-
-  /** Call when a machine gives back a command that it has not started. */
-  refund(machine: JobMachine, seq: number): void {
-    if (this.isAssumedOn(machine)) this.#runs.get(seq)?.pop()
   }
 }

@@ -14,13 +14,6 @@ export function offerForJob(offer: WorkerOffer, { gpus = 0 }: CommandJobSpec): W
   return { ...offer, slots: 0, reason: 'it lends no GPU at the moment; run "nightshift config set gpu always" there' }
 }
 
-/** Why a worker's release cannot run this job; undefined if it can. */
-export function whatReleaseLacks(offer: WorkerOffer, spec: CommandJobSpec): string | undefined {
-  if (spec.persistent !== undefined && offer.runsPersistent !== true) return 'its release cannot run function calls'
-  if (spec.timeoutFactor !== undefined && offer.adjustsTimeouts !== true) return 'its release has no relative timeouts'
-  return undefined
-}
-
 /** How many of the job's commands each machine should run at a time. `machines` has the caller's first. */
 export function slotQuotas(
   machines: readonly JobMachine[],

@@ -1,10 +1,4 @@
-import {
-  type CommandJobSpec,
-  type CommandResult,
-  type CommandSpec,
-  isTrial,
-  type LostTime
-} from '../../model/command.ts'
+import { type CommandJobSpec, type CommandResult, type CommandSpec, type LostTime } from '../../model/command.ts'
 import type { RunProgress, WorkerJobMessage } from '../../protocol/commands.ts'
 import { MAX_SMALL_POOL } from '../../coordinator/scheduling/pool-scans.ts'
 import { Adoption, type SavedMachine } from './adoption.ts'
@@ -199,10 +193,7 @@ export class CommandScheduler {
       const hasRun = wasAttempt || machine.cancelled.has(seq)
       const task = this.#job.unassign(machine, seq)
       if (task === undefined) continue
-      if (!hasRun) {
-        task.attempts--
-        this.#job.outsideRuns.refund(machine, seq)
-      }
+      if (!hasRun) task.attempts--
       this.#job.requeueIfUnheld(task)
     }
   }
@@ -236,7 +227,7 @@ export class CommandScheduler {
     const outsideRuns = this.#job.outsideRuns.of(result.seq)
     const verdict = judge(this.#spec, this.machines, { machine, task, result, outsideRuns })
     if (verdict.kind === 'stop' || result.failure?.code === 'NEEDS_CALLER') this.#job.spareFromMoves(machine, task)
-    if (verdict.kind === 'accept' && !isTrial(task.command)) this.#timeout?.recordSuccess(result.wallMs)
+    if (verdict.kind === 'accept') this.#timeout?.recordSuccess(result.wallMs)
     const final = verdict.kind === 'stop' ? notMoved(result) : result
     const reported = 'rank' in verdict ? this.#job.keepBestFailure(task, result, verdict.rank) : final
     if (verdict.kind === 'retry') {
@@ -360,7 +351,6 @@ export class CommandScheduler {
     this.#job.assign(machine, task, now)
     task.startedAlone = isOneAtATime
     const attempt = ++task.attempts
-    if (outsideRuns.isAssumedOn(machine)) this.#job.recordOutsideRun(machine, task, `attempt-${attempt}`)
     const flags = {
       needsPermits: outsideRuns.areCounted || undefined,
       tracesReads: this.#hasConflicts || undefined,

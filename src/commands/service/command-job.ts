@@ -1,5 +1,5 @@
 import type { SchedulerEffect } from '../scheduler/job-state.ts'
-import { offerForJob, whatReleaseLacks } from '../scheduler/placement.ts'
+import { offerForJob } from '../scheduler/placement.ts'
 import { CommandScheduler } from '../scheduler/scheduler.ts'
 import { machineSummaries, notPlacedError, runningOn, slotStatus } from '../scheduler/status.ts'
 import type { JobMachine } from '../scheduler/task.ts'
@@ -11,9 +11,7 @@ import {
   type CommandResult,
   type CommandSpec,
   INTERRUPT_GRACE_MS,
-  isTrial,
-  type RunningOutput,
-  withOkCodes
+  type RunningOutput
 } from '../../model/command.ts'
 import { errorView, NightshiftError } from '../../model/errors.ts'
 import {
@@ -62,8 +60,6 @@ export class RunningCommandJob {
   readonly #remote: RemoteFiles
   readonly #members = new JobMembers()
   readonly #createdAt = Date.now()
-  /** the commands whose current run is a trial, which the job's record leaves out */
-  readonly #trials = new Set<number>()
   /** after a reopening: the worker on the caller's machine, until it is back */
   #awaitedCaller: string | undefined
   #savedAt = -Infinity
@@ -130,7 +126,6 @@ export class RunningCommandJob {
   #rerun(command: CommandSpec): void {
     if (this.#phase !== 'open' || !this.#scheduler.rerun(withDigest(command))) return
     this.acknowledge([command.seq])
-    if (isTrial(command)) this.#trials.add(command.seq)
     const replaces = command.rerun?.replaces
     if (replaces === undefined) return
     this.#recorder.record[replaces]--
@@ -262,10 +257,6 @@ export class RunningCommandJob {
     const member = new JobMember(this.#scheduler.join(peer, offer, Date.now()), to)
     this.#members.add(channel, member)
     this.#remote.expect(member)
-    const lack = whatReleaseLacks(offer, this.spec)
-    if (lack !== undefined) return this.#refuse(member, `${lack}; upgrade Nightshift there`)
-    if (this.spec.checkpoint !== undefined && offer.resumes !== true)
-      this.#notify(member, 'its release saves no checkpoints; upgrade Nightshift there')
     member.open({ spec: this.spec, origin: this.origin, view: this.#remote.viewFor(peer) }, this.#directory.key)
   }
 
@@ -357,13 +348,12 @@ export class RunningCommandJob {
 
   #takeResult(member: JobMember, sent: CommandResult, busyMs: number): void {
     const { machine } = member
-    // workers of release 0.6 do not apply the job's exit codes
-    const result = this.#remote.settle(member, withOkCodes({ ...sent, earlier: undefined }, this.spec.okCodes))
+    const result = this.#remote.settle(member, { ...sent, earlier: undefined })
     if (result === undefined) {
       member.to.send({ type: 'forget', seqs: [sent.seq] })
       return this.#scheduler.returned(machine, [sent.seq])
     }
-    if (!this.#trials.has(result.seq)) this.#recorder.attempt(machine.peer, result)
+    this.#recorder.attempt(machine.peer, result)
     this.#scheduler.result(machine, result, busyMs, Date.now())
   }
 
@@ -416,7 +406,7 @@ export class RunningCommandJob {
         return removeEntry(this.#directory.checkpointPath(effect.command))
       case 'deliver':
         this.#remote.finished(effect.result)
-        if (!this.#trials.delete(effect.result.seq)) this.#recorder.finished(effect.result)
+        this.#recorder.finished(effect.result)
         return this.events.push({ type: 'result', result: effect.result })
     }
   }

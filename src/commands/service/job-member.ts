@@ -48,8 +48,7 @@ export class JobMember {
 
   /** @param key of a resumable job */
   open(job: Pick<OpenMessage, 'spec' | 'origin' | 'view'>, key: string | undefined): void {
-    const resumes = key !== undefined && this.machine.offer.resumes === true
-    const resumption = resumes ? { key, nonce: randomUUID() } : undefined
+    const resumption = key === undefined ? undefined : { key, nonce: randomUUID() }
     this.#awaitedEcho = resumption?.nonce
     this.to.send({ type: 'open', ...job, resumption })
   }
@@ -85,9 +84,9 @@ export class JobMember {
     })
   }
 
-  /** Empty if the worker does not answer in time, or is of an earlier release. */
+  /** Empty if the worker does not answer in time. */
   async runningOutput(): Promise<readonly RunningOutput[]> {
-    if (this.machine.offer.resumes !== true || this.machine.assigned.size === 0) return []
+    if (this.machine.assigned.size === 0) return []
     this.#output ??= Promise.withResolvers()
     this.to.send({ type: 'output-wanted' })
     return await raceTimeout(this.#output.promise, OUTPUT_TIMEOUT_MS, [])

@@ -221,7 +221,7 @@ export class JobRecorder {
     } = this.totals
     const rate =
       shared.state === 'RUNNING' ? ((succeeded + failed) * 1000) / Math.max(1, Date.now() - shared.createdAt) : 0
-    const checks = { batches: 0, audits: 0, revoked: 0, backtracked: 0, comparisons: 0, disagreements: 0 }
+    const checks = { batches: 0, audits: 0, revoked: 0, comparisons: 0, disagreements: 0 }
     return {
       ...shared,
       ...(shared.reason === undefined ? {} : { state: 'SUBMITTED' }),
@@ -250,7 +250,6 @@ export class JobRecorder {
       executions: attempts,
       disputes: 0,
       referenceRuns: 0,
-      trustedRuns: 0,
       strikes: 0,
       outputs: 0
     }

@@ -21,7 +21,6 @@ const MAX_FAILED_TRANSFERS = 3
 
 /** Reads the caller's files for one job, across its connections. */
 export class CallerLink implements CallerSource {
-  knowsPrefetch = false
   readonly #link: JobLink
   readonly #downloads: Downloads
   readonly #cache: FileCache

@@ -143,10 +143,6 @@ export class CommandWorker implements CommandServer {
         isEphemeral: state.config.ephemeral !== undefined,
         isSuspended: suspended,
         withholdsGpus: !gpus,
-        runsPersistent: true,
-        resumes: true,
-        adjustsTimeouts: true,
-        asksPermits: true,
         ...(why === undefined ? { slots: tasks } : { slots: 0, reason: why.text }),
         ...(unsupported === undefined ? {} : { unsupported })
       }

@@ -179,7 +179,6 @@ export class WorkerJob {
       return this.#to.send({ type: 'remote', whyNoView: errorMessage(error) })
     }
     const { root } = this.#rootLease
-    this.#callerLink.knowsPrefetch = offer.knowsPrefetch === true
     root.use(this.#callerLink)
     const giveUp = (why: string): void => void this.#giveUpView(why)
     await this.#prepare({ view: { offer, caller: { root, uid: offer.uid, gid: offer.gid, giveUp } } })

@@ -204,7 +204,7 @@ export class JobAccess {
   }
 
   waiting(): readonly Readonly<JobRecord>[] {
-    return [...this.#io.state.openJobs].flatMap(({ record }) => (record.isWaiting === true ? record : []))
+    return [...this.#io.state.unfinishedJobs].flatMap(({ record }) => (record.isWaiting === true ? record : []))
   }
 
   async reportPredecessors(jobId: string, readiness: Readiness): Promise<void> {

@@ -5,7 +5,6 @@ import { balancesLine, journalLines, newestEntries } from '../../ledger/journal-
 import { entryTexts, ledgerAt } from '../../ledger/stored-ledger.ts'
 import { formatByc, parseByc } from '../../model/bytechip.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
-import { attachedExtension } from '../extension.ts'
 import type { CoordinatorIo } from '../io/coordinator-io.ts'
 import { userFunds } from '../billing/funds.ts'
 import { spendingOf } from '../billing/monthly-limit.ts'
@@ -24,10 +23,6 @@ export class LedgerAccess {
 
   constructor(io: CoordinatorIo) {
     this.#io = io
-  }
-
-  get extension() {
-    return attachedExtension(this.#io.state)
   }
 
   /** Runs `decide` in a turn, and resolves once its writes are on disk. It may throw only before its first change. */

@@ -50,11 +50,11 @@ export function queuePayment(turn: Turn, job: Job, chunk: Chunk): void {
   if (job.unpaid.size > MAX_UNPAID_CHUNKS || exceedsUnpaidFileLimit(turn.state, chunk)) settleJob(turn, job)
 }
 
-function exceedsUnpaidFileLimit({ openJobs }: CoordinatorState, newest: Chunk): boolean {
+function exceedsUnpaidFileLimit({ unfinishedJobs }: CoordinatorState, newest: Chunk): boolean {
   // short lists are bounded by `MAX_UNPAID_CHUNKS`
   if (filesIn(newest) <= SHORT_LIST) return false
   let files = 0
-  for (const job of openJobs) for (const chunk of chunksAt(job, job.unpaid)) files += filesIn(chunk)
+  for (const job of unfinishedJobs) for (const chunk of chunksAt(job, job.unpaid)) files += filesIn(chunk)
   return files > MAX_UNPAID_FILES
 }
 
@@ -238,10 +238,10 @@ export function settleJob(turn: Turn, job: Job): void {
 
 /** Pays everything a worker is owed, whatever the job. */
 export function settleWorker(turn: Turn, worker: string): void {
-  const { openJobs, unpaid } = turn.state
+  const { unfinishedJobs, unpaid } = turn.state
   // fast path: workers can request settlement at any rate
   if (!unpaid.has(worker) && workerPolicy(turn.state, worker).limitsCredit) return
-  for (const job of openJobs) {
+  for (const job of unfinishedJobs) {
     settleChunks(
       turn,
       job,

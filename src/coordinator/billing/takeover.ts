@@ -83,7 +83,7 @@ export function onRejected(turn: Turn, worker: string, refusal: Refusal): void {
   view.rejection = reasonFromWire(refusal.reason)
   delete view.offer
   invalidatePoolFacts(turn.state)
-  for (const job of turn.state.openJobs) {
+  for (const job of turn.state.unfinishedJobs) {
     // other jobs may not suit this worker at all; their next round explains
     if (job.live.awards.has(worker)) recordExclusionReason(turn.state, job, worker, [view.rejection])
     job.live.awards.delete(worker)

@@ -1,7 +1,7 @@
 import type { Block } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { JobSpec } from '../../model/job.ts'
-import { type Image, imageArchitecture, nodeArch } from '../../model/machine.ts'
+import { type Image, nodeArch } from '../../model/machine.ts'
 import { jobEnded } from '../../model/states.ts'
 import { deadline } from '../../util/deadline.ts'
 import type { CoordinatorState } from '../state.ts'
@@ -52,12 +52,10 @@ export async function resolveImages(
 /** Sandboxes exist only for these. An untrusted worker must not make the coordinator pull further variants. */
 const ARCHITECTURES = ['amd64', 'arm64']
 
-/** The architectures of the known workers. Empty if variants would exclude an older worker that can run the job. */
+/** The architectures of the known workers that run containers. */
 function workerArchitectures({ workers }: CoordinatorState): readonly string[] {
   const able = [...workers.values()].filter(({ offer }) => offer?.platforms.includes('docker') === true)
-  const of = (architecture: string) => able.filter(({ offer }) => offer?.arch === nodeArch(architecture))
-  if (of(imageArchitecture()).some(({ connected, offer }) => connected && offer?.picksVariant !== true)) return []
-  return ARCHITECTURES.filter(architecture => of(architecture).some(({ offer }) => offer?.picksVariant === true))
+  return ARCHITECTURES.filter(architecture => able.some(({ offer }) => offer?.arch === nodeArch(architecture)))
 }
 
 export function imagesInUse(state: CoordinatorState): ReadonlySet<string> {

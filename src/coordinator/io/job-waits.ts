@@ -41,7 +41,7 @@ export class JobWaits {
 
   constructor(services: Services) {
     this.#services = services
-    const started = [...services.state.openJobs].filter(({ record }) => record.state !== 'SUBMITTED')
+    const started = [...services.state.unfinishedJobs].filter(({ record }) => record.state !== 'SUBMITTED')
     this.#resumed = new Set(started.map(({ record }) => record.id))
   }
 

@@ -26,7 +26,6 @@ import { compareStoredResults } from './compare-results.ts'
 import { pinnedCpus } from '../verification/machine-traits.ts'
 import { checkerConfigOf, withCheckerRequirements } from '../../model/checker-config.ts'
 import { checksInParallel } from '../verification/local-checks.ts'
-import { appUnderJobRules } from '../job-rules.ts'
 
 /** Runs a chunk on the coordinator when worker results cannot decide it. */
 export async function runReference(
@@ -162,7 +161,7 @@ async function chunkTask(
   const spec = specOfApp(job.record.spec, job.chunks[index]?.app ?? 0)
   const input = job.chunks[index]?.input ?? { sha256: '', size: 0 }
   return {
-    block: appUnderJobRules(spec.app, job.record),
+    block: spec.app,
     input: { directory: 'TASK_DIR', files: await blobInputs([{ path: 'data.bin', ...input }], store) },
     output: 'TASK_RESULTS_DIR',
     env: chunkEnvironment({ ...job.record, spec }, index, input.sha256),

@@ -168,7 +168,7 @@ function requireListQuota(state: CoordinatorState, peer: string, reveal: Reveal)
   const found = findAttempt(state, peer, reveal.attempt)
   const host = hostOf(found?.attempt ?? { peer })
   let [all, ofAllowlisted, ofHost, forOthers] = [0, 0, 0, 0]
-  for (const job of state.openJobs)
+  for (const job of state.unfinishedJobs)
     for (const { attempts } of chunksAt(job, job.active))
       for (const attempt of attempts) {
         const size = attempt.result?.files === undefined ? 0 : listSize(attempt.result.files)

@@ -15,7 +15,6 @@ import { cachedProgramSource } from '../../util/program-files.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { runBlock, runQueuedForUser } from './run-block.ts'
 import { acquireUserPermit } from './user-permits.ts'
-import { changedDefaults } from '../../util/changed-defaults.ts'
 import { taskTimeoutRemedy } from '../remedies.ts'
 import { COMPARATOR } from '../../data/compare/run-comparator.ts'
 import { isObject, tryParseJson } from '../../util/json.ts'
@@ -158,11 +157,7 @@ export async function runEngineProgram(io: Pick<CoordinatorIo, 'executors'>, run
       bundle: bundle.files,
       bundleKey: bundle.key,
       output: engine.kind === 'partitioner' ? 'CHUNKS_DIR' : 'OUTPUT_DIR',
-      env: {
-        ...blockEnvironment(run.env),
-        ENGINE: engine.name,
-        ...(changedDefaults.keepsGreyTiles ? {} : { GREY_AS_RGB: '1' })
-      },
+      env: { ...blockEnvironment(run.env), ENGINE: engine.name },
       host: { programs: engine.program.programs, pythonModules: [], network: 'none' }
     },
     pick(run, ['signal', 'collect', 'onLog'])

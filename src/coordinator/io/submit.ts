@@ -1,7 +1,7 @@
 import { validateParams } from '../../data/blocks/params.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
 import { choosePlatform } from '../../runtime/platform-choice.ts'
-import { type Block, type BlockKind, resultCheckerOf, secretsOf } from '../../model/block.ts'
+import { type Block, type BlockKind, requireCurrentRules, resultCheckerOf, secretsOf } from '../../model/block.ts'
 import { parseByc } from '../../model/bytechip.ts'
 import { whyNotDirect } from '../../model/direct.ts'
 import { NightshiftError } from '../../model/errors.ts'
@@ -36,7 +36,6 @@ import { checkJobRules } from '../../data/compare/rules.ts'
 import { findWorker } from '../reports/find-worker.ts'
 import { viewMachines } from '../reports/views.ts'
 import { calendarOf } from '../../model/services.ts'
-import { withRuleDifferences } from './rule-differences.ts'
 import { defaultBudgetOf } from '../billing/funds.ts'
 import { pick } from '../../util/pick.ts'
 
@@ -96,12 +95,7 @@ export async function resolveJobRequest(
   return {
     id,
     user,
-    spec: {
-      ...spec,
-      app: await withRuleDifferences(io.blobs, app, images),
-      params,
-      ...(images === undefined ? {} : { images })
-    },
+    spec: { ...spec, app, params, ...(images === undefined ? {} : { images }) },
     createdAt: calendarOf(io.clock).date(),
     startedAt: now,
     budget,
@@ -185,11 +179,7 @@ export async function resolveReplacementApp(
   checkResultChecker(io, updated)
   await checkSecrets(io, updated, user)
   checkPlatforms(io, updated, user)
-  const found = {
-    app: await withRuleDifferences(io.blobs, app, images),
-    params,
-    ...(images === undefined ? {} : { images })
-  }
+  const found = { app, params, ...(images === undefined ? {} : { images }) }
   const task = await storeTask(io, job, updated)
   if (task === undefined) return found
   return task.sha256 === taskHashOf(spec, chunkCount) ? undefined : { ...found, task }
@@ -267,6 +257,7 @@ async function findBlock(
   const block = await io.blocks.find(name).catch((error: unknown) => {
     throw withEngineNames(error, kind)
   })
+  requireCurrentRules(block.manifest)
   if (block.manifest.type !== kind) {
     throw new NightshiftError(
       'NS_E_BLOCK_INVALID',

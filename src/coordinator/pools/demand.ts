@@ -39,7 +39,7 @@ const RESOURCES = ['cores', 'memoryMiB', 'gpus'] as const
 
 export function chunkDemands(state: CoordinatorState, now: number): JobDemand[] {
   if (whyClosed(state) !== undefined) return []
-  return [...state.openJobs].flatMap(job => {
+  return [...state.unfinishedJobs].flatMap(job => {
     const { record, needs } = job
     if ((record.state !== 'RUNNING' && record.state !== 'STALLED') || runsHere(state, job)) return []
     if (isJobPaused(job)) return []

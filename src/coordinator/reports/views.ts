@@ -31,7 +31,6 @@ import { present } from '../../util/format.ts'
 import { appLabel } from '../job-app.ts'
 import { viewOpenJob } from './open-job.ts'
 import { hasPlausibleResults } from '../../model/checker-config.ts'
-import { overrideWarnings } from '../job-rules.ts'
 import { DAY_MS } from '../../model/units.ts'
 import { countsOf } from '../../util/counts.ts'
 import { pick } from '../../util/pick.ts'
@@ -75,7 +74,7 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
     verification: {
       confidence: record.spec.config.confidence,
       trust: record.spec.config.trust,
-      checks: { ...record.checks, backtracked: record.checks.revoked },
+      checks: { ...record.checks },
       ...(achieved === undefined ? {} : { achieved }),
       ...(hasPlausibleResults(record.spec) ? { plausibleOnly: true } : {}),
       coverage: checkCoverageOf(record),
@@ -96,7 +95,6 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
     ownWork: formatByc(record.ownWork),
     budget: formatByc(record.budget),
     ...pick(record, ['executions', 'disputes', 'referenceRuns']),
-    trustedRuns: record.referenceRuns,
     ...pick(record, ['strikes', 'outputs', 'receipt'])
   }
 }
@@ -112,7 +110,6 @@ function warningsOf(state: CoordinatorState, job: Job, now: number): Pick<JobVie
   const all: JobWarning[] = [
     ...requirementWarnings(record.spec.app.manifest),
     ...(record.dataPathNotice === undefined ? [] : [urgent(record.dataPathNotice)]),
-    ...overrideWarnings(record),
     ...inputWarnings.map(urgent),
     ...partitionerWarnings,
     ...assemblerWarnings,
@@ -181,8 +178,6 @@ export interface MachineView extends PublicNames {
   readonly version?: string
   /** that release is older than the coordinator's */
   readonly outdated?: boolean
-  /** its release is 0.6 or earlier, so that each batch of its results needs an audit */
-  readonly needsAuditPerBatch?: true
   readonly cpuModel: string
   readonly arch: string
   /** single-core benchmark, 1000 for the reference machine; 0 if unknown */
@@ -255,7 +250,6 @@ export function viewMachines(state: CoordinatorState, now: number): readonly Mac
       operator: worker?.offer?.operator ?? '',
       ...(worker?.offer?.suspended === undefined ? {} : { suspended: worker.offer.suspended }),
       slots: worker?.offer?.slotsTotal ?? 0,
-      ...(worker?.offer === undefined || worker.offer.acceptsRandomRounding ? {} : { needsAuditPerBatch: true }),
       ...leaseCounts(worker),
       earned: formatByc(postedTo(state, peer)),
       accepted: reputation.passes,

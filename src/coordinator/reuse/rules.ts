@@ -25,7 +25,7 @@ import { accuserIn, isDistrusted, isStruck, passesFor, reputationOf } from '../v
 import { pick } from '../../util/pick.ts'
 import { ignoresPosition } from '../../model/chunk-position.ts'
 import { checkerConfigOf, isSampled } from '../../model/checker-config.ts'
-import { ranUnderEarlierRules } from '../job-rules.ts'
+import { hasEarlierRules } from '../job-rules.ts'
 
 type Result = Omit<ReusedResult, 'index' | 'files'>
 
@@ -58,9 +58,7 @@ export class ReuseRules {
     if (app.obstacle !== undefined) return app.obstacle
     if (chunk.state !== 'DECIDED' || value === undefined) return 'NO_RESULT'
     if (!hasResults(this.#earlier)) return 'NOT_KEPT'
-    const needsCurrentRules = this.#job.needs.platform === 'docker' && this.#job.record.spec.app.imageOverrides
-    if (needsCurrentRules && (this.#earlier.hasEarlierRules ?? chunk.attempts.some(ranUnderEarlierRules)))
-      return 'APP_CHANGED'
+    if (hasEarlierRules(this.#earlier, chunk.attempts)) return 'APP_CHANGED'
     const reused = chunk.reused ?? originOf(this.#earlier.id, chunk, app)
     const result = { value, reused, risk: hasUnverifiableResults(this.#earlier) ? CERTAIN : (chunk.risk ?? CERTAIN) }
     const wasRunHere = reused.by.some(run => run.worker === this.#state.self && run.value === value)

@@ -43,10 +43,14 @@ type Lapsed = AttemptContext<EndedAttempt>
 const MAX_UNTRUSTED_ADOPTIONS = 8
 
 /** Finds a lapsed attempt of this worker whose chunk is still undecided. */
-export function findLapsed({ jobs, openJobs }: CoordinatorState, worker: string, id: AttemptId): Lapsed | undefined {
+export function findLapsed(
+  { jobs, unfinishedJobs }: CoordinatorState,
+  worker: string,
+  id: AttemptId
+): Lapsed | undefined {
   const job = jobs.get(id.jobId)
   const chunk = job?.chunks[id.chunk]
-  if (job === undefined || !openJobs.has(job) || (chunk?.state !== 'PENDING' && chunk?.state !== 'ACTIVE'))
+  if (job === undefined || !unfinishedJobs.has(job) || (chunk?.state !== 'PENDING' && chunk?.state !== 'ACTIVE'))
     return undefined
   const attempt = chunk.attempts.find(({ epoch }) => epoch === id.epoch)
   const isLapsed = attempt?.state === 'EXPIRED' && attempt.lapse !== undefined && attempt.worker === worker

@@ -9,7 +9,7 @@ const TEXT_BUDGET = { ofAll: 4_000_000, min: 64 } as const
 
 /** Truncates an untrusted worker's reason to its share of the budget. */
 export function truncatedWorkerReason(state: CoordinatorState, worker: string, why: Reason): Reason {
-  const maxChars = Math.max(TEXT_BUDGET.min, TEXT_BUDGET.ofAll / (state.openJobs.size * state.workers.size))
+  const maxChars = Math.max(TEXT_BUDGET.min, TEXT_BUDGET.ofAll / (state.unfinishedJobs.size * state.workers.size))
   return why.text.length <= maxChars || isOwnOrAllowlisted(state, worker)
     ? why
     : { code: why.code, text: shortened(why.text, maxChars) }

@@ -16,8 +16,6 @@ import { leaseQuotaObstacle } from './lease-quota.ts'
 import { workerPolicy } from '../worker-policy.ts'
 import { exclusionFrom } from '../verification/restrictions.ts'
 import { awaitedFault } from '../passing-faults.ts'
-import { LIMITS } from '../../model/limits.ts'
-import { rulesObstacle } from '../job-rules.ts'
 
 /** A worker that is considered for a job. */
 export interface PlacementCandidate {
@@ -116,10 +114,6 @@ export const trustedEnough: WorkerFilter = ({ state, job, worker, now }) =>
 export const meetsRequirements: WorkerFilter = ({ state, job, worker, now }) => {
   if (worker.offer === undefined) return PASS
   const why = [...mismatches(job.needs, worker.offer), ...freeTimeObstacle(state, job, worker, now)]
-  // workers up to 0.6, which lack this flag, take a higher chunk number for a protocol error
-  if (job.record.chunkCount > LIMITS.chunksPerJob && worker.offer.acceptsRandomRounding !== true)
-    why.push(reason('PLATFORM_NOT_OFFERED', 'a job with so many chunks needs a newer Nightshift here'))
-  why.push(...rulesObstacle(job.record, worker))
   if (comparesByClass(job) && worker.offer.numericClass === '') {
     why.push(
       reason(

@@ -207,7 +207,7 @@ export function recallLeases(turn: Turn, peer: string, why: Reason): void {
  */
 export function recallOnTrustLoss(turn: Turn, isLost: (attempt: Attempt, job: Job) => boolean): void {
   const why = reason('NOT_TRUSTED', 'it is no longer an own or trusted worker')
-  for (const job of turn.state.openJobs)
+  for (const job of turn.state.unfinishedJobs)
     for (const chunk of chunksAt(job, [...job.active, ...job.late])) {
       const lost = chunk.attempts.filter(attempt => isLost(attempt, job))
       const wasRevealed = lost.some(({ state }) => state === 'REVEALED')
@@ -285,7 +285,7 @@ function isOverdue({ state, now }: Turn, { record }: Job, attempt: Attempt): boo
   const lateMs = now - since - timeoutMs - 60_000 - imageMs
   if (lateMs <= 0 || attempt.ahead === 0) return lateMs > 0
   // the leases ahead may belong to other jobs
-  const settings = [...state.openJobs].flatMap(({ record: { spec } }) => [spec.config, ...(spec.revisions ?? [])])
+  const settings = [...state.unfinishedJobs].flatMap(({ record: { spec } }) => [spec.config, ...(spec.revisions ?? [])])
   const maxTimeout = Math.max(...settings.map(({ taskTimeout }) => taskTimeout))
   return lateMs > attempt.ahead * maxTimeout * 1000
 }

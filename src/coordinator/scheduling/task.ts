@@ -30,8 +30,7 @@ export function platformSettingsOf(
   if (manifest.platform !== 'docker') return {}
   const image = images?.[hash]
   if (image === undefined) throw new NightshiftError('NS_E_INTERNAL', `no image was resolved for ${manifest.name}`)
-  const { network, runtime, rules } = manifest.platform_config
-  // workers of earlier releases reject unknown fields
+  const { network, runtime } = manifest.platform_config
   const { unpackedBytes: _, ...pinned } = image
   return {
     container: {
@@ -39,7 +38,6 @@ export function platformSettingsOf(
       network: network ?? 'none',
       ...(runtime === undefined || runtime === '' ? {} : { runtime }),
       gpus: gpu ?? [],
-      ...(rules === undefined ? {} : { rules }),
       ...(cores === undefined || cores === 0 ? {} : { cores })
     }
   }
@@ -50,7 +48,6 @@ function hostTaskOf({ platform_config: config, device_requirements: { min_cpu: c
     programs: config.programs ?? [],
     pythonModules: config.python_modules ?? [],
     network: config.network ?? 'none',
-    ...(config.rules === undefined ? {} : { rules: config.rules }),
     ...(cores === undefined || cores === 0 ? {} : { cores })
   }
 }
@@ -114,7 +111,7 @@ export function chunkCountFor({ config }: Pick<JobSpec, 'config'>, chunkCount: n
 /** The task spec that all of a job's chunks share and workers fetch. */
 export function taskOf(spec: Pick<JobSpec, 'app' | 'params' | 'config' | 'images'>, chunkCount: number): TaskSpec {
   const { container } = platformSettingsOf(spec.app, spec.images)
-  // without GPUs: older workers reject unknown fields, so workers take them from the announcement
+  // without GPUs: workers take them from the announcement
   const host = spec.app.manifest.platform === 'host' ? hostTaskOf(spec.app.manifest) : undefined
   return {
     platform: spec.app.manifest.platform,

@@ -15,9 +15,9 @@ const WASTED_STATES = ['FAILED', 'DECLINED', 'EXPIRED', 'REJECTED', 'RECALLED'] 
 const UNKNOWN_HOST = ''
 
 /** Recounts unsuccessful attempts. Called on every tick. */
-export function countWastedAttempts({ openJobs, wastedAttempts }: CoordinatorState): void {
+export function countWastedAttempts({ unfinishedJobs, wastedAttempts }: CoordinatorState): void {
   wastedAttempts.clear()
-  for (const job of openJobs)
+  for (const job of unfinishedJobs)
     for (const chunk of chunksAt(job, triedChunks(job)))
       for (const attempt of attemptsIn(chunk, ...WASTED_STATES)) {
         if (!attemptPolicy(attempt).enforcesQuotas) continue

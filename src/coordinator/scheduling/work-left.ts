@@ -58,7 +58,7 @@ const USAGE_WINDOW_MS = 86_400_000
 
 /** Jobs with pending chunks, in scheduling order. */
 export function queuedJobClaims(state: CoordinatorState, now: number): readonly Claim[] {
-  const waiting = [...state.openJobs].filter(
+  const waiting = [...state.unfinishedJobs].filter(
     job =>
       (job.record.state === 'RUNNING' || job.record.state === 'STALLED') && pendingChunks(job) > 0 && !isDormant(job)
   )

@@ -14,7 +14,7 @@ export function pardon(turn: Turn, peer: string): void {
   const network = state.workers.get(peer)?.network
   const host = network === undefined ? undefined : state.reputations.get(hostName(network))
   if (host !== undefined) turn.saveReputation({ ...withPardon(host), apps: {} })
-  for (const job of state.openJobs) {
+  for (const job of state.unfinishedJobs) {
     job.live.tallies.delete(peer)
     job.record.struck &&= job.record.struck.filter(({ worker }) => worker !== peer)
     if (job.record.excluded?.some(({ worker }) => worker === peer) !== true) continue

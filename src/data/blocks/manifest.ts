@@ -1,5 +1,5 @@
 import { join } from 'node:path'
-import { type Manifest, ManifestSchema } from '../../model/block.ts'
+import { type Manifest, ManifestSchema, requireCurrentRules } from '../../model/block.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { isObject } from '../../util/json.ts'
 import { describeErrors } from '../../util/schema-errors.ts'
@@ -25,7 +25,9 @@ export async function readManifest(dir: string, app: AppDirectory): Promise<Mani
       remedy: 'name the directory that holds manifest.json and app/, or make one with `nightshift app new`'
     })
   }
-  return normaliseManifest(json.value, json.text, app, path)
+  const manifest = normaliseManifest(json.value, json.text, app, path)
+  requireCurrentRules(manifest)
+  return manifest
 }
 
 /**

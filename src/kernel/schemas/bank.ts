@@ -19,7 +19,7 @@ const redemption = object({
 })
 const totals = list(tuple([text, units]))
 
-/** Records of bank and netting (compat/bank). */
+/** Stored records of the bank and of netting. Nothing writes them; they are kept whole and verified. */
 export const BANK_SCHEMAS = {
   redeemed: redemption,
   // A bare integer, which may exceed a double.

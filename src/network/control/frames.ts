@@ -52,7 +52,6 @@ const WEIGHTS = {
   resumeReply: 1000,
   refusal: 1000,
   drain: 1000,
-  netting: 4000,
   settleRequest: 100,
   receipt: 100,
   receiptAck: 10,

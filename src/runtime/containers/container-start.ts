@@ -6,7 +6,6 @@ import { APP_DIR, CHECKPOINT_DIR } from '../task-layout.ts'
 import { type AppOverlay, overlayMounts } from './app-overlay.ts'
 import type { ReadyImage } from './image-store.ts'
 import { type CopyPlan, makeCopies, planCopies } from './volume-copies.ts'
-import { hasEarlierRules } from '../../model/run-rules.ts'
 
 /** What one container mounts and where it starts, with or without an engine. */
 export interface ContainerStart {
@@ -30,14 +29,8 @@ interface StartInput {
 
 const plans = new WeakMap<ReadyImage, CopyPlan>()
 
-function underEarlierRules({ copies = [], ...image }: ReadyImage): ReadyImage {
-  const volumes = [...image.volumes, ...copies.filter(path => path !== image.env?.['HOME'])]
-  return { ...image, volumes, workdir: undefined }
-}
-
 /** @throws TaskFailure if the image leaves no place for the task's checkpoints */
-export async function prepareStart({ task, image: given, dirs, overlay, areas }: StartInput): Promise<ContainerStart> {
-  const image = hasEarlierRules(task) ? underEarlierRules(given) : given
+export async function prepareStart({ task, image, dirs, overlay, areas }: StartInput): Promise<ContainerStart> {
   const hasCheckpoints = dirs.mounts.some(({ target }) => target === CHECKPOINT_DIR)
   if (hasCheckpoints && image.hidesCheckpoints === true)
     throw new TaskFailure(

@@ -19,9 +19,6 @@ import { makeDirectory } from '../../fs/ownership.ts'
 
 const EXAMPLES = join(PACKAGE_ROOT, 'examples')
 
-/** Names from earlier releases, and their directories today. */
-const ALIASES: ReadonlyMap<string, string> = new Map([['cutting', 'partitioning']])
-
 /** Dependencies fetched before an example runs. */
 const DEPENDENCY_FIELDS = {
   files: CloneType(PackageFilesSchema, { default: [], description: 'files to extract from packages' }),
@@ -115,7 +112,7 @@ export async function findExample(name: string): Promise<Example> {
 
 /** Returns undefined for a block directory that is not a standalone example. */
 async function readExample(name: string): Promise<Example | undefined> {
-  const dir = join(EXAMPLES, ALIASES.get(name) ?? name)
+  const dir = join(EXAMPLES, name)
   const text = await readFile(join(dir, 'example.json'), 'utf8').catch(() => undefined)
   if (text === undefined) return undefined
   return { ...Value.Parse(ExampleSchema, JSON.parse(text)), name, dir }

@@ -4,7 +4,6 @@ import { BlockList, isIP, isIPv6, type Socket } from 'node:net'
 import { unescape } from 'node:querystring'
 import type { Dispatcher } from 'undici'
 import { NightshiftError } from '../../model/errors.ts'
-import { changedDefaults } from '../changed-defaults.ts'
 
 // Support for the proxy environment variables. undici's proxy agent would bypass the SSRF address checks.
 
@@ -31,7 +30,7 @@ export function proxyFor(target: Target): URL | undefined {
   const name = `${target.protocol.slice(0, -1)}_proxy`
   // desktops set ALL_PROXY to a SOCKS address, for programs that speak it
   const value = variable(name) || variable('all_proxy').replace(/^socks.*/i, '')
-  if (value === '' || !changedDefaults.usesProxyVariables) return undefined
+  if (value === '') return undefined
   const exceptions = [
     ...ALWAYS_DIRECT,
     ...variable('no_proxy')

@@ -131,7 +131,7 @@ export class Lab {
   async #awaitPrograms(): Promise<void> {
     const { state } = this.#node
     const isInStep = (): boolean =>
-      [...state.openJobs].some(
+      [...state.unfinishedJobs].some(
         ({ record }) => !['RUNNING', 'STALLED'].includes(record.state) && state.waits?.has(record.id) !== true
       )
     while (state.isFull !== true && (isInStep() || state.referenceRuns.size + state.resultChecks.size > 0)) {

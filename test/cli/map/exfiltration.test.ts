@@ -34,7 +34,7 @@ it.each([
   const record = async (): Promise<Journal> => await Journal.open(here, [{ words: ['cat', '{}'] }, ''])
   ;(await record()).noteJob({ job: 'j-1', token: '', chunks: [] })
   expect(await refusalOf(['map', name, '--', 'cat', '{}'])).toContain(`which is ${why}`)
-  expect((await record()).openJobs.size).toBe(1)
+  expect((await record()).unfinishedJobs.size).toBe(1)
 })
 
 it.each(['{}', 'sh', 'urls.txt'])(

@@ -1,9 +1,7 @@
-import { mkdir } from 'node:fs/promises'
-import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { until } from '../../support/command.ts'
 import { UserMachines } from '../../support/user-machines.ts'
-import { builtRelease, exec } from '../../upgrade/releases.ts'
+import { exec } from '../../upgrade/releases.ts'
 
 const MIB = 1024 ** 2
 /** Only then do the machines have networks of their own. */
@@ -128,20 +126,6 @@ describe.runIf(IS_ROOT)('data on its way to another machine', () => {
       expect(await asRoot(to, 'nft list table ip fault; nft delete table ip fault')).toContain('counter packets 1 ')
       expect(code, stderr).toBe(0)
     })
-  })
-
-  it.each(['coordinator', 'worker'])('arrives and returns whole with a %s of release 0.4', async role => {
-    const [release, copy] = [await builtRelease('c6b7012e'), machines.path('..', role)]
-    await mkdir(join(copy, 'bin'), { recursive: true })
-    await asRoot(
-      'laptop',
-      `cd ${copy}; cp -a ${release}/dist ${release}/package.json .; chmod +x dist/cli/main.js
-      ln -s ../program/node_modules; ln -s ../dist/cli/main.js bin/nightshift`
-    )
-    const path = `PATH=${copy}/bin:$PATH`
-    await restart({ [role]: path })
-    await succeed(`${role === 'coordinator' ? path : ''}
-      ${COPY}; cmp large large.copy; nightshift map 'cat {}/01*' ::: many | cmp - <(cat many/01*)`)
   })
 
   it.each(['desktop', 'laptop'])('ends with an error and no output when the disk of the %s fills up', async on => {

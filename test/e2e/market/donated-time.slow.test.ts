@@ -6,10 +6,9 @@ import { BUSYBOX } from '../../containers/support/image.ts'
 import { UserMachines } from '../../support/user-machines.ts'
 import { VolunteerPool } from '../../support/volunteers.ts'
 
-const RELEASE_6 = '995228f67'
 const MAP = 'nightshift map --image localhost/box:1 --trust open --chunk 1'
 const EACH_LINE = '--partitioner lines --param partitioner.count=1 --input numbers.txt'
-const [OLD_RELEASE, OLD_CPU] = ['host3', 'host4'] as const
+const OLD_CPU = 'host4'
 const PATIENCE = { timeout: 180_000, interval: 1000 }
 
 interface Wallet {
@@ -23,8 +22,7 @@ describe.runIf(process.getuid?.() === 0 && BUSYBOX !== undefined && process.arch
   beforeAll(async () => {
     machines = await UserMachines.make()
     pool = await VolunteerPool.start(machines)
-    await pool.add(['native', 'native'])
-    await pool.add(['native'], RELEASE_6)
+    await pool.add(['native', 'native', 'native'])
     await pool.add(['nehalem'])
     await pool.importBusybox()
   })
@@ -64,7 +62,7 @@ describe.runIf(process.getuid?.() === 0 && BUSYBOX !== undefined && process.arch
     expect(Number(await machines.output('ls soon | wc -l'))).toBeLessThan(30)
   })
 
-  it('of release 0.6 get an audit in each batch, and find no fault with the coordinator', async () => {
+  it('run a long task about once, and find no fault with the coordinator', async () => {
     await pool.writeApp(
       'copy',
       'read n <"$TASK_DIR/data.bin"; [ $n -lt 1000 ] || sleep 31; echo $n >"$TASK_RESULTS_DIR/$n"'
@@ -75,12 +73,10 @@ describe.runIf(process.getuid?.() === 0 && BUSYBOX !== undefined && process.arch
     const job = await pool.run('copy', EACH_LINE)
     expect(await machines.output('cat out/1*')).toBe(await machines.output('cat numbers.txt'))
     expect(job.executions).toBeLessThan(2 * 16)
-    const { reputation, unfair } = (await accounts())[pool.names.indexOf(OLD_RELEASE)] ?? {}
+    const { reputation, unfair } = (await accounts())[0] ?? {}
     expect(reputation).toMatchObject({ forged: 0, missingDraws: 0, unexplained: 0 })
     expect(reputation?.fairDraws).toBeGreaterThan(0)
     expect(unfair).toBeUndefined()
-    const old = (await pool.workers()).filter(({ needsAuditPerBatch }) => needsAuditPerBatch)
-    expect(old).toMatchObject([{ name: OLD_RELEASE, strikes: 0 }])
   })
 
   it('are paid for a harmless difference once the ended job has a rule for it', async () => {

@@ -8,7 +8,6 @@ import { until } from '../../support/command.ts'
 import { UserMachines } from '../../support/user-machines.ts'
 import { VolunteerPool } from '../../support/volunteers.ts'
 
-const RELEASE_6 = '995228f67'
 const PATIENCE = { timeout: 300_000, interval: 500 }
 const square = (plus: number): string =>
   `read n <"$TASK_DIR/data.bin"; sleep 0.3; echo $((n * n + ${plus})) >"$TASK_RESULTS_DIR/$n"`
@@ -20,8 +19,7 @@ describe.runIf(process.getuid?.() === 0 && BUSYBOX !== undefined)('an open job o
   beforeAll(async () => {
     machines = await UserMachines.make()
     pool = await VolunteerPool.start(machines)
-    await pool.add(['native', 'native'])
-    await pool.add(['native'], RELEASE_6)
+    await pool.add(['native', 'native', 'native'])
     await pool.importBusybox()
   })
   afterAll(async () => await machines.close())

@@ -99,7 +99,7 @@ it('decides a result whose batch passed while the result checker awaited the fil
   const apps = { [appClass(record.spec.app)]: { passes: 100, at: net.now } }
   net.coordinator.reputations.set('slow', { ...newWorkerReputation('slow'), passes: 100, apps })
   // its four long results form one batch
-  net.addWorker('slow', { taskMs: 40_000, slots: 4, isOfRelease6: true })
+  net.addWorker('slow', { taskMs: 40_000, slots: 4 })
   net.quiet(500)
   net.submit(record, 4)
   net.run(100)

@@ -4,7 +4,7 @@ import type { CommandJobSpec, CommandResult } from '../../../src/model/command.t
 import type { SchedulingMessage } from '../../../src/protocol/commands.ts'
 import { must } from '../world/violation.ts'
 
-const OFFER = { slots: 2, memoryMiB: 1024, isSuspended: false, resumes: true }
+const OFFER = { slots: 2, memoryMiB: 1024, isSuspended: false }
 const EMPTY = { size: 0, data: '' }
 export const SECOND = 1000
 

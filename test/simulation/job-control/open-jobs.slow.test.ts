@@ -1,6 +1,5 @@
 import { describe, expect, it } from 'vitest'
 import type { Job, JobRecord } from '../../../src/coordinator/job-state.ts'
-import { obstacles } from '../../../src/coordinator/scheduling/placement.ts'
 import { FEED, type FeedEntry } from '../../../src/coordinator/tables.ts'
 import { LIMITS } from '../../../src/model/limits.ts'
 import { inputsOf, proveAll, simulatedJob } from '../jobs.ts'
@@ -80,8 +79,8 @@ describe('an open job', () => {
     expect(feedOf(net).map(({ checked }) => checked)).toEqual([undefined, true])
   })
 
-  it('refuses more chunks than it can hold, and gives high numbers to no worker of 0.6', () => {
-    const net = pool(3, 1000, { isOfRelease6: true })
+  it('refuses more chunks than it can hold, and numbers on once results are released', () => {
+    const net = pool(3, 1000)
     net.quiet(1000)
     const job = start(net, 0, { open: true })
     job.record.chunkCount = LIMITS.chunksPerJob
@@ -90,9 +89,7 @@ describe('an open job', () => {
     Object.assign(job, { freshFrom: LIMITS.chunksPerJob })
     add(net, 8)
     net.run(60_000, ({ record }) => record.verified === 8)
-    expect([job.record.verified, net.ran.get('last')]).toEqual([8, undefined])
-    const worker = net.coordinator.workers.get('last') ?? expect.fail()
-    expect(obstacles(net.coordinator, job, worker, net.now)).toMatchObject([{ code: 'PLATFORM_NOT_OFFERED' }])
+    expect(job.record.verified).toBe(8)
   })
 })
 

@@ -4,7 +4,7 @@ import { isProven } from '../../../src/coordinator/verification/trust.ts'
 import type { Job } from '../../../src/coordinator/job-state.ts'
 import { readReceipt, receiptOf } from '../receipt.ts'
 import { labJob } from './costs.ts'
-import { addVolunteer, alike, HOUR, JOB, MINUTE, provenPool, storedBatches, storedChunks } from './pool.ts'
+import { addVolunteer, alike, HOUR, JOB, MINUTE, provenPool, storedChunks } from './pool.ts'
 import { proveAll } from '../jobs.ts'
 import type { SimulatedTask } from '../simulated-worker.ts'
 
@@ -32,17 +32,6 @@ describe.each([MINUTE, 2 * HOUR])('tasks of %i ms on proven volunteers', taskMs 
     expect(network.wrong(JOB)).toEqual([])
     expect(network.earned('v4')).toBe(0n)
   })
-})
-
-it('audits every batch of a worker that does not announce the rounding', () => {
-  const { network, record } = provenPool(MINUTE, [...alike(3), { isOfRelease6: true }])
-  network.submit(record, 60)
-  network.run(100 * MINUTE)
-  const draws = (isOld: boolean) =>
-    storedBatches(network).flatMap(it => ((it.worker === 'v3') === isOld ? it.draw : []))
-  expect(draws(true).length).toBeGreaterThan(3)
-  expect(draws(true).filter(({ drawn, rounding }) => drawn.length === 0 || rounding !== undefined)).toEqual([])
-  expect(draws(false).some(({ drawn }) => drawn.length === 0)).toBe(true)
 })
 
 it('states that all unchecked results of a small job may be wrong', () => {

@@ -218,7 +218,10 @@ function submitJobs(network: SimulatedNetwork, { volunteers, slots, taskMs }: La
   const chunksPerDay = (volunteers * slots * 6 * HOUR) / taskMs
   const ids: string[] = []
   const review = (): void => {
-    const waiting = [...network.coordinator.openJobs].reduce((sum, job) => sum + job.chunks.length - job.freshFrom, 0)
+    const waiting = [...network.coordinator.unfinishedJobs].reduce(
+      (sum, job) => sum + job.chunks.length - job.freshFrom,
+      0
+    )
     if (waiting < chunksPerDay / 2) {
       const id = `j-${String(ids.length).padStart(16, '0')}`
       const name = APPS[ids.length % APPS.length] as string

@@ -12,7 +12,7 @@ it('rate limits the jobs of a member, since even removed jobs leave a ledger acc
     for (let i = 0; i < count; i++) {
       submitJob(new Turn(state, net.now), { ...simulatedJob('j-aaaaaaaaaaaaaaaa'), user })
       state.jobs.clear()
-      state.openJobs.clear()
+      state.unfinishedJobs.clear()
     }
   }
   begin('eve', 20_000)

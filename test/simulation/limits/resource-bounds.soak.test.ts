@@ -10,7 +10,7 @@ it('thousands of unschedulable jobs neither slow turns nor starve other users', 
   const network = new SimulatedNetwork(1, { unchecked: true })
   for (let i = 0; i < 50; i++) network.addWorker(`w${i}`, { taskMs: 100, slots: 1 })
   network.quiet(1000)
-  const { jobs, openJobs, ledger } = network.coordinator
+  const { jobs, unfinishedJobs, ledger } = network.coordinator
   const transfer = { kind: 'direct', debit: MINT, credit: userAccount('zoe'), amount: 10n ** 12n, ref: {} } as const
   ledger.apply({ key: 'zoe', at: 0, incarnation: 1, transfers: [transfer] })
   const [input] = inputsOf(1, 10)
@@ -19,7 +19,7 @@ it('thousands of unschedulable jobs neither slow turns nor starve other users', 
     const job = newJob({ ...record, user: 'eve', state: 'RUNNING', chunkCount: 1 })
     job.chunks.push(newChunk(0, input as BlobRef, 1))
     jobs.set(record.id, job)
-    openJobs.add(job)
+    unfinishedJobs.add(job)
   }
   const watched = jobs.get('j-1000')
   const record = watched?.record

@@ -81,12 +81,6 @@ describe('a sampled checker', () => {
     expect(net.resultChecks).toHaveLength(60)
   })
 
-  it('checks a worker of 0.6 without being taken for a forger', () => {
-    const net = volunteers({ taskMs: 1000, isOfRelease6: true })
-    expect(run(net, SAMPLED, 200, true).record.state).toBe('COMPLETED')
-    expect(net.earned('odd')).toBeGreaterThan(net.earned('honest0') / 2n)
-  })
-
   it.each([1, 4])('runs %i checks at once on as many cores', cores => {
     const net = volunteers({ taskMs: 1000, slots: 3 })
     Object.assign(net.coordinator.config, { cores })

@@ -221,7 +221,7 @@ it('chunk scans per tick do not grow with the blocked batches of other jobs', ()
   }
   // Until then they wait for the earlier audits, whatever the outcome.
   net.quiet(120_000)
-  const jobs = [...net.coordinator.openJobs]
+  const jobs = [...net.coordinator.unfinishedJobs]
   const waiting = jobs.filter(({ live }) => [...live.batches.values()].some(({ heldSince }) => heldSince !== undefined))
   const scans = vi.spyOn(jobs[0]?.active ?? new Set(), Symbol.iterator)
   net.onCoordinator({ kind: 'tick' })

@@ -72,7 +72,7 @@ export class CoordinatorAudit {
     const unpaid = new Map<string, bigint>()
     for (const job of state.jobs.values()) {
       must(
-        state.openJobs.has(job) !== jobEnded(job.record.state),
+        state.unfinishedJobs.has(job) !== jobEnded(job.record.state),
         'a job is open until it ends',
         () => `${job.record.id} is ${job.record.state}`
       )

@@ -8,7 +8,7 @@ import { must } from './violation.ts'
 /** Checks the free-slot index, the running holds and the cached membership of each job against a full scan. */
 export function auditIndexes(state: CoordinatorState): void {
   const scanning = { ...state, config: { ...state.config, maxSmallPool: Infinity } }
-  for (const job of state.openJobs) {
+  for (const job of state.unfinishedJobs) {
     const { record } = job
     const { awards } = job.live
     for (const [peer, worker] of state.workers)

@@ -36,7 +36,7 @@ export function scheduleSteering(world: World, dice: Prng, forMs: number): void 
 
 export function resumeAll(world: World): void {
   for (const coordinator of world.coordinators)
-    for (const { record } of coordinator.state?.openJobs ?? [])
+    for (const { record } of coordinator.state?.unfinishedJobs ?? [])
       if (record.pausedAt !== undefined) send(coordinator, { kind: 'resume', jobId: record.id })
 }
 

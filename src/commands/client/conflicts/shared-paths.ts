@@ -3,7 +3,6 @@ import { resolve } from 'node:path'
 import { stampAt, tryLstat } from '../../../fs/entries.ts'
 import { readRange } from '../../../fs/operations.ts'
 import { accessStamp, type FileAccess } from '../../../model/command.ts'
-import { changedDefaults } from '../../../util/changed-defaults.ts'
 import { CommandCode } from '../command-code.ts'
 import type { BackendResult, CommandSession } from '../session.ts'
 import type { PlannedTask } from '../tasks.ts'
@@ -66,7 +65,6 @@ export class SharedPaths<C extends FilledCommand> {
 
   /** Leaves out the changes that cannot conflict: those to directories, symlinks, attributes and empty lock files. */
   async assess(run: ObservedRun<C>): Promise<Assessment[]> {
-    if (!changedDefaults.rerunsConflicts && !this.#session.isChained) return []
     const { list, sync, uses, notices } = this.#session.context
     const assessments: Assessment[] = []
     for (const [i, change] of run.result.changes.entries()) {

@@ -22,7 +22,6 @@ import { failureAdvice } from './failure-advice.ts'
 import { ownFiles } from './follow-chunks.ts'
 import { imageOf } from './manifest.ts'
 import { DelimitedOutputReader, parseExitRecords } from './result-log.ts'
-import { changedDefaults } from '../../../util/changed-defaults.ts'
 
 /** See runner.sh for the layout of a result. */
 const METADATA = /^\.nightshift\/([^/]+)$/
@@ -193,7 +192,7 @@ export class Collector<C extends FilledCommand> {
       const path = list.root.confine(name, { trustsSymlinks: isDeclared })
       const content = { size: file.size, read: () => this.#download(client, file) }
       const named = list.paths.get(path)
-      const isLog = changedDefaults.appendsToLogs && !isUntrusted && named?.isAppendedTo === true && !named.isTruncated
+      const isLog = !isUntrusted && named?.isAppendedTo === true && !named.isTruncated
       if (isLog && ![...base, ...task.command.files].some(sent => sent.path === name))
         changes.set(path, { kind: 'append', path, content, baseSize: 0 })
       else changes.set(path, { kind: 'file', path, content, isExecutable: file.isExecutable && mayExecute })

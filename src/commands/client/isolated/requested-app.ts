@@ -1,7 +1,6 @@
 import { dirname } from 'node:path'
 import type { BlockDirectory } from '../../../data/blocks/block-directory.ts'
 import { tryStat } from '../../../fs/entries.ts'
-import { changedDefaults } from '../../../util/changed-defaults.ts'
 import { allowsUntrustedWorkers } from '../exposure-checks.ts'
 import type { PlannedTask, TaskList } from '../tasks.ts'
 import type { CommandRequest, FilledCommand } from '../types.ts'
@@ -11,7 +10,7 @@ import { mapManifest } from './manifest.ts'
 const DEFAULT_TRIES = 2
 
 export function isolatedCommand({ command, named }: PlannedTask, { root }: Pick<TaskList, 'root'>): IsolatedCommand {
-  const directories = (changedDefaults.createsNamedDirectories ? named : [])
+  const directories = named
     .map(({ type, typed }) => (type === 'directory' ? typed : dirname(typed)))
     .filter(path => path !== root.path && root.contains(path) && tryStat(path)?.isDirectory() === true)
   return { ...command, directories: [...new Set(directories)].map(path => root.display(path)) }

@@ -33,8 +33,6 @@ export interface ExpandRequest extends InputOptions, Syntax {
   readonly part?: { readonly rows: readonly Row[]; readonly firstSeq: number; readonly columns: number } | undefined
   /** takes the inputs in random order */
   readonly shuf?: boolean | undefined
-  /** replaces the reading of sources, for scripts of an earlier release */
-  readonly readInputs?: typeof readInputs | undefined
   /** the commands run in `isolated` mode */
   readonly isIsolated: boolean
   /** the words are known to be an argument vector, even where they look like shell syntax */
@@ -76,7 +74,7 @@ export async function expandCommands(request: ExpandRequest): Promise<Expansion>
   const rows =
     blocks?.map((): Row => ({ values: [], names: [] })) ??
     part?.rows ??
-    (await (request.readInputs ?? readInputs)(sources, request, async paths => await finder.named(paths)))
+    (await readInputs(sources, request, async paths => await finder.named(paths)))
   const columns = rows.reduce((max, { values }) => Math.max(max, values.length), part?.columns ?? 0)
   const width = columns * Math.max(1, request.maxArgs ?? 1)
   const sample: Arguments = { seq: 1, values: [], ...rows[0], width }
@@ -139,11 +137,11 @@ export function programOf({ words }: Pick<CommandTemplate, 'words'>): string {
 const SHELL_ONLY = /^(?:[A-Za-z_]\w*=.*|[.:]|cd|command|eval|exec|exit|export|source|type|ulimit|umask)$/s
 
 function templateOf(request: ExpandRequest, finder: FileFinder): CommandTemplate {
-  const { command, mark, plus, repeatsContext, matchesCase, env = process.env } = request
+  const { command, mark, plus, repeatsContext, env = process.env } = request
   for (const text of [command.join(' '), ...(request.transferfile ?? []), ...(request.return ?? [])])
     refuseUnsupported(text, request)
   const [first = ''] = command
-  const syntax = { mark, plus, repeatsContext, matchesCase }
+  const syntax = { mark, plus, repeatsContext }
   // the fields of a table are arguments, never shell code
   const runsInput =
     first === (mark ?? '{}') && request.csv !== true && request.sources.every(({ kind }) => kind !== 'rows')

@@ -29,8 +29,6 @@ export interface Syntax {
   readonly plus?: boolean | undefined
   /** repeats the word around `{}` for each value, as `-X` and `-N` do */
   readonly repeatsContext?: boolean | undefined
-  /** a column name never matches in another case */
-  readonly matchesCase?: boolean | undefined
 }
 
 /** A command before replacement: an argument vector, or one shell line. Without words, the input is the shell line. */
@@ -114,7 +112,7 @@ export function unreplaced(word: string, syntax: Syntax, args: Arguments): reado
   )
 }
 
-function parse(word: string, { mark, plus, matchesCase }: Syntax, args: Arguments): readonly Piece[] {
+function parse(word: string, { mark, plus }: Syntax, args: Arguments): readonly Piece[] {
   const pieces: Piece[] = []
   const addText = (text: string): void => {
     for (const [i, part] of (mark === undefined ? [text] : text.split(mark)).entries()) {
@@ -126,7 +124,7 @@ function parse(word: string, { mark, plus, matchesCase }: Syntax, args: Argument
   for (const { 0: match, 1: inner = '', index } of word.includes('{') ? word.matchAll(IN_BRACES) : []) {
     if (inner === '' && mark !== undefined) continue
     // between quotes, braces are often another language's, as in awk '{print}' beside a column "Print"
-    const ignoresCase = (): boolean => matchesCase !== true && !AWK_STATEMENT.test(inner) && !isQuotedAt(word, index)
+    const ignoresCase = (): boolean => !AWK_STATEMENT.test(inner) && !isQuotedAt(word, index)
     const replacement = resolve(inner, args, ignoresCase) ?? (plus === true ? resolvePlus(inner, args) : undefined)
     if (replacement === undefined) continue
     addText(word.slice(end, index))

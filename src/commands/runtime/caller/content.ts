@@ -57,7 +57,7 @@ export class CallerContent {
       if ((await arrival) < part.length) throw new Error(`ESTALE: ${node.path} has become shorter`)
       done += part.length
     }
-    if (reading.unread > 0 && (reading.unread -= bytes.length) <= 0) this.prefetcher?.inputs?.recordWholeRead(node)
+    if (reading.unread > 0 && (reading.unread -= bytes.length) <= 0) this.prefetcher?.inputs.recordWholeRead(node)
     return bytes
   }
 

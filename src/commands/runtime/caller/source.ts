@@ -11,6 +11,4 @@ export interface CallerSource {
   readonly isCached: (block: FileBlock) => boolean
   /** resolves when each block has arrived or failed */
   readonly prefetch: (blocks: readonly FileBlock[]) => Promise<void>
-  /** see `ViewOffer` */
-  readonly knowsPrefetch: boolean
 }

@@ -48,8 +48,7 @@ export class SharedView {
       uid,
       gid,
       accountFiles: completedAccountFiles(uid, gid),
-      directories: viewDirectories(spec, dataDir),
-      knowsPrefetch: true
+      directories: viewDirectories(spec, dataDir)
     }
   }
 

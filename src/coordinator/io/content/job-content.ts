@@ -95,7 +95,7 @@ const ORPHAN_BATCH = 100_000
 async function deleteOrphans(io: CoordinatorIo, signal: AbortSignal): Promise<void> {
   const { store, state, blobs, locks, clock } = io
   // an idle node should not scan millions of files
-  if (state.openJobs.size === 0 && locks.isQuiet()) return
+  if (state.unfinishedJobs.size === 0 && locks.isQuiet()) return
   const startedAt = clock.now()
   const found: { readonly sha256: string }[] = []
   const flush = async (): Promise<void> => {
@@ -266,8 +266,8 @@ export async function deleteRecords(
   await store.batch(writes)
 }
 
-export function jobsWithInput({ openJobs }: CoordinatorState, sha256: string): readonly string[] {
-  return [...openJobs]
+export function jobsWithInput({ unfinishedJobs }: CoordinatorState, sha256: string): readonly string[] {
+  return [...unfinishedJobs]
     .filter(
       ({ record, chunks }) =>
         record.spec.source.some(file => file.sha256 === sha256) || chunks.some(({ input }) => input.sha256 === sha256)

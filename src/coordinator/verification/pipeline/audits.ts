@@ -45,17 +45,14 @@ import { requestCheck } from './checker-verdicts.ts'
 /** A result that waits for its batch to be closed, or to pass its audits. */
 type Member = AttemptContext<CommittedAttempt | RevealedAttempt>
 
-export function addToOpenBatch(turn: Turn, { job, chunk, attempt }: AttemptContext): void {
-  // where a small batch costs no more audits, a long task's result need not wait for others
-  const since = acceptsRandomRounding(turn, attempt.worker) ? attempt.leasedAt : turn.now
-  const batch = job.live.openBatches.get(attempt.worker) ?? { since, members: new Map<number, number>() }
+export function addToOpenBatch({ job, chunk, attempt }: AttemptContext): void {
+  // a small batch costs no more audits, so a long task's result need not wait for others
+  const batch = job.live.openBatches.get(attempt.worker) ?? {
+    since: attempt.leasedAt,
+    members: new Map<number, number>()
+  }
   batch.members.set(chunk.index, attempt.epoch)
   job.live.openBatches.set(attempt.worker, batch)
-}
-
-/** Workers up to 0.6 take a draw without an audit for a forgery. */
-function acceptsRandomRounding({ state }: Turn, worker: string): boolean {
-  return state.workers.get(worker)?.offer?.acceptsRandomRounding === true
 }
 
 /** A replicated result is compared directly, so it leaves its batch. */
@@ -100,7 +97,7 @@ export function closeBatches(turn: Turn, job: Job): void {
     const isLeaving = turn.state.workers.get(worker)?.draining === true
     const isLast = isAtRest || isLeaving || (hasNoMore && !worksOn(turn, job, worker))
     // the script of an open job waits for results to make more work
-    const isAwaited = takesChunks(job.record) && acceptsRandomRounding(turn, worker)
+    const isAwaited = takesChunks(job.record)
     if (members.size < BATCH_SIZE && turn.now - since < (isAwaited ? OPEN_BATCH_MS : BATCH_MS) && !isLast) continue
     job.live.openBatches.delete(worker)
     // audits in one numeric class say nothing of results in another, which may be one that no other worker has
@@ -132,7 +129,7 @@ function closeBatch(turn: Turn, job: Job, worker: string, members: readonly Memb
   const passed = passesForAudits(job, passesFor(turn.state, job, worker, turn.now, committed[0]?.attempt.network))
   const rate = auditRate(passed, job.policy)
   const isFirst = !job.live.auditedWorkers.has(worker) && !hasOpenAudit(job, worker)
-  const rounding = acceptsRandomRounding(turn, worker) && !isFirst ? 'random' : 'up'
+  const rounding = isFirst ? 'up' : 'random'
   const drawn = drawBatch(seed, jobId, results, rate, rounding)
   // A worker that knows its secrets can steer the draw, so draw again with undisclosed ones. They cannot derive from
   // the seed, which a job receipt from the lost ledger may have published.
@@ -231,7 +228,7 @@ const MAX_OVERTAKING_RESULTS = 20
 function awaitsEarlierAudits({ state, now }: Turn, job: Job, { line }: Batch, results: number): boolean {
   if (line === undefined || now - (line.passedAt ??= now) >= filesDueMs(job)) return false
   const earlier: NonNullable<Batch['line']>[] = []
-  for (const other of state.openJobs) {
+  for (const other of state.unfinishedJobs) {
     if (other === job || other.appClass !== job.appClass || other.record.user !== job.record.user) continue
     for (const { line: its } of other.record.state === 'RUNNING' ? other.live.batches.values() : []) {
       if (its?.host !== line.host || its.place > line.place || its.passedAt !== undefined) continue
@@ -258,7 +255,7 @@ function contradictedIn({ state, contradicted }: Turn, job: Job): ReadonlyMap<st
  */
 function contradictedSince(state: CoordinatorState, { appClass, record }: Job): ReadonlyMap<string, number> {
   const since = new Map<string, number>()
-  const jobs = [...state.openJobs].filter(job => job.appClass === appClass && job.record.user === record.user)
+  const jobs = [...state.unfinishedJobs].filter(job => job.appClass === appClass && job.record.user === record.user)
   for (const chunk of jobs.flatMap(job => chunksAt(job, job.active))) {
     if (chunk.attempts.length < 2) continue
     const results = revealedAttempts(chunk)

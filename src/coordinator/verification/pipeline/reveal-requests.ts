@@ -152,7 +152,7 @@ function checksNewcomersOnly(chunk: Chunk, check: Attempt): boolean {
 /** The chunk starts anew as this worker's: only an audit counts as a check of it. */
 function keepForBatch(turn: Turn, found: AttemptContext): void {
   const { job, chunk } = found
-  addToOpenBatch(turn, found)
+  addToOpenBatch(found)
   if (!chunk.attempts.some(({ isCheck }) => isCheck === true)) return
   demoteChecks(chunk)
   forgetDraws(chunk)

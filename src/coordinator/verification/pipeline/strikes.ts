@@ -309,7 +309,7 @@ export function strike(turn: Turn, incident: Incident): void {
   const accuser = accuserFor(turn.state, incident)
   // by app: other keys of its host may have cheated in a job where this one has no run
   const hosts = new Map<string, ReadonlySet<string>>()
-  for (const job of turn.state.openJobs)
+  for (const job of turn.state.unfinishedJobs)
     hosts.set(job.appClass, new Set([...(hosts.get(job.appClass) ?? []), ...provenHostsOf(turn, job, worker)]))
   const struck = withStrike(reputationOf(turn.state, worker), turn.now, accuser)
   // only an accuser's first strike clears all passes
@@ -318,7 +318,7 @@ export function strike(turn: Turn, incident: Incident): void {
   turn.saveIncident(incident)
   turn.warn(`worker struck: ${incident.reason.text}`, { worker, job: jobId, chunk, account: peerAccount(worker) })
   const isFirstAccusation = (reputation.struckBy?.times ?? 1) === 1
-  for (const job of turn.state.openJobs) {
+  for (const job of turn.state.unfinishedJobs) {
     if (
       (!isFirstAccusation && accuserIn(turn.state, job) !== accuser) ||
       isTrusted(turn.state, worker, turn.now, job.record.user)

@@ -8,7 +8,7 @@ import { PackagePrefetch } from './packages.ts'
 
 /** Guesses from one job's reads which other files it will read, and fetches them into the worker's cache. */
 export class Prefetcher {
-  readonly inputs: InputPrefetch | undefined
+  readonly inputs: InputPrefetch
   readonly #source: CallerSource
   readonly #tree: CallerTree
   readonly #directories = new WeakMap<CallerNode, DirectoryPrefetch>()
@@ -18,7 +18,7 @@ export class Prefetcher {
     this.#source = source
     this.#tree = tree
     this.#packages = new PackagePrefetch(source, tree)
-    this.inputs = source.knowsPrefetch ? new InputPrefetch(source, tree) : undefined
+    this.inputs = new InputPrefetch(source, tree)
   }
 
   recordFirstRead(node: CallerNode): void {
@@ -29,9 +29,8 @@ export class Prefetcher {
   async #follow(node: CallerNode): Promise<void> {
     const directory = this.#tree.known(dirname(node.path))
     // The neighbours of a command's input belong to other commands, which may run on other machines.
-    if (directory === undefined || this.inputs?.isNamed(node.path) === true) return
+    if (directory === undefined || this.inputs.isNamed(node.path)) return
     if (isInstalledPath(node.path)) return await this.#packages.follow(directory, node)
-    if (!this.#source.knowsPrefetch) return
     const prefetch = this.#directories.get(directory) ?? new DirectoryPrefetch(this.#source, this.#tree, directory)
     this.#directories.set(directory, prefetch)
     await prefetch.follow(node)

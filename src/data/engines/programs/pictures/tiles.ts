@@ -49,7 +49,6 @@ export async function cutTiles(file: ProgramFile, chunks: Chunks): Promise<Grid>
 async function cutToPng(page: Page, grid: Grid, chunks: Chunks, dir: string): Promise<void> {
   const layout = { ...grid, layout: 'dz', depth: 'one', skipBlanks: -1 } as const
   const save = async (image: Sharp): Promise<void> => {
-    if (process.env['GREY_AS_RGB'] === '1' && page.metadata.space === 'b-w') image.toColourspace('srgb')
     await image.png({ compressionLevel: 3 }).tile(layout).toFile(join(dir, 'page.dz'))
   }
   await reading(page, async () => await page.render(dir, save))

@@ -8,9 +8,6 @@ import type { WorkerNode } from '../node/worker-handle.ts'
 import type { Executor } from '../model/task.ts'
 import type { OwnerOptions } from '../node/owner-watch.ts'
 import type { Logger } from '../util/logger.ts'
-import type { BankedAccount } from './bank/worker.ts'
-import type { accountFields, LegacyWorkerStatus } from './fields.ts'
-import type { Quarantine } from './http/quarantine.ts'
 
 export interface NodeOptions {
   readonly dataDir: string
@@ -43,15 +40,11 @@ export interface ServedOptions
   readonly apiPort?: number
   /** workers whose results are accepted without verification */
   readonly trusted?: readonly string[]
-  /** @deprecated Must be loopback; see `remoteApi`. With it, damaged data gives a `quarantine` instead of an error. */
-  readonly apiHost?: string
 }
 
 export interface EmbeddedCoordinator extends ServedCoordinator {
   /** a client with the owner's rights */
   readonly connect: () => Promise<Nightshift>
-  /** @deprecated See `apiHost`. */
-  readonly quarantine?: Quarantine
 }
 
 // Not derived from the node's own options: their test hooks would pull unpublished packages into the published types.
@@ -75,16 +68,8 @@ export interface EmbeddedWorkerOptions extends NodeOptions {
   readonly priceLevel?: number
   /** `minimum` and `maximum` bound the bid for a chunk. The owner's settings take precedence */
   readonly price?: Partial<PriceRules>
-  /** peer id of the coordinator that may net what this worker is owed */
-  readonly belongsTo?: string
   /** faults to inject, for tests */
   readonly behaviour?: WorkerFaults
 }
 
-export interface EmbeddedWorker extends WorkerNode {
-  readonly status: () => LegacyWorkerStatus
-  /** @deprecated Use `setOwnerCommand`. */
-  readonly say: WorkerNode['setOwnerCommand']
-  /** @deprecated Use `coordinatorAccounts`. */
-  readonly accounts: () => readonly ReturnType<typeof accountFields<BankedAccount>>[]
-}
+export type EmbeddedWorker = WorkerNode
