@@ -1,3 +1,4 @@
+import type { Readable } from 'node:stream'
 import {
   BlobServiceClient,
   type RestError,
@@ -91,7 +92,8 @@ export function openAzureStorage(location: AzureLocation, connections: Connectio
     async read({ key, version }, start, abortSignal) {
       const conditions = version === undefined ? {} : { ifMatch: version }
       const response = await container.getBlobClient(key).download(start, undefined, { abortSignal, conditions })
-      return response.readableStreamBody as AsyncIterable<Buffer>
+      const data = response.readableStreamBody as Readable
+      return { data, version: response.etag, discard: () => data.destroy() }
     },
     async write(key, data, size, signal) {
       const partSize = Math.max(PART_BYTES, Math.ceil(size / MAX_PARTS))

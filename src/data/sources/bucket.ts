@@ -11,6 +11,7 @@ import { pathPattern } from '../../fs/path-pattern.ts'
 import { remoteLocationName, type ResolvedLocation } from './locations.ts'
 import {
   AccessDenied,
+  bareVersion,
   type BucketObjects,
   ObjectChanged,
   type RemoteFile,
@@ -19,13 +20,21 @@ import {
   type StoredObject
 } from './store-types.ts'
 
+export interface ServedContent {
+  readonly data: AsyncIterable<Uint8Array>
+  /** what the response says that it holds, since a compatible server may ignore the condition of a request */
+  readonly version: string | undefined
+  /** closes the response instead of reading `data` */
+  readonly discard: () => unknown
+}
+
 /** Adapter for a storage SDK. Errors are thrown unchanged. */
 export interface Bucket {
   readonly find: (key: string, signal: AbortSignal) => Promise<StoredObject | undefined>
   /** Yields pages in the service's order. */
   readonly list: (prefix: string, signal: AbortSignal) => AsyncIterable<readonly StoredObject[]>
-  /** The content from byte `start` on, if it is still the same version. */
-  readonly read: (object: StoredObject, start: number, signal: AbortSignal) => Promise<AsyncIterable<Uint8Array>>
+  /** Asks for the content of that version from byte `start` on. */
+  readonly read: (object: StoredObject, start: number, signal: AbortSignal) => Promise<ServedContent>
   /** Writes an object atomically. Nothing remains if `data` fails. */
   readonly write: (key: string, data: Readable, size: number, signal: AbortSignal, sha256?: string) => Promise<void>
   readonly copy: BucketObjects['copy']
@@ -51,6 +60,10 @@ export const CHANGED: BucketRefusal = [
 export const ARCHIVED: BucketRefusal = [
   'it is archived, and cannot be read until it is restored',
   'restore the archived objects, or leave them out of the input with a pattern'
+]
+const UNVERSIONED: BucketRefusal = [
+  'the connection was lost, and its server cannot say whether the file has changed meanwhile',
+  'run the job again'
 ]
 const DELETE_CONCURRENCY = 8
 
@@ -90,7 +103,13 @@ export function bucketStore(
   async function* read(object: StoredObject, start: number, signal: AbortSignal): AsyncGenerator<Uint8Array> {
     if (start >= (object.size ?? Infinity)) return
     try {
-      yield* await bucket.read(object, start, signal)
+      const served = await bucket.read(object, start, signal)
+      if (!isSameContent(object.version, served.version, start > 0)) {
+        await served.discard()
+        const [why, remedy] = object.version === undefined ? UNVERSIONED : CHANGED
+        throw new ObjectChanged('NS_E_INPUT_UNREADABLE', `${name}: ${object.key}: ${why}`, { remedy })
+      }
+      yield* served.data
     } catch (error) {
       throw translateError('NS_E_INPUT_UNREADABLE', error, `${name}: ${object.key}`)
     }
@@ -209,6 +228,12 @@ export function bucketStore(
       }
     }
   }
+}
+
+/** A read from the start is one version whatever the server says. A resumed one needs a version to ask for. */
+function isSameContent(wanted: string | undefined, served: string | undefined, isResumed: boolean): boolean {
+  if (wanted === undefined) return !isResumed
+  return served === undefined || bareVersion(served) === bareVersion(wanted)
 }
 
 /** Control characters, backslashes, the colon of a drive, and the first character of "", "." and ".." as a name. */

@@ -94,7 +94,12 @@ export function openGoogleStorage(location: GoogleLocation, connections: Connect
         }
       )
       const { ok, status, body } = response
-      if (ok && body !== null) return skipBytes(body as AsyncIterable<Uint8Array>, status === 206 ? 0 : start)
+      if (ok && body !== null)
+        return {
+          data: skipBytes(body as AsyncIterable<Uint8Array>, status === 206 ? 0 : start),
+          version: response.headers.get('x-goog-generation') ?? undefined,
+          discard: async () => await body.cancel()
+        }
       await body?.cancel()
       throw Object.assign(new Error(`its service answered ${status}`), { code: status, response })
     },

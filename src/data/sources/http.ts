@@ -1,3 +1,4 @@
+import { createHash, type Hash } from 'node:crypto'
 import { fetch, type Response } from 'undici'
 import { NightshiftError } from '../../model/errors.ts'
 import { checkRelativePath } from '../../model/paths.ts'
@@ -44,20 +45,41 @@ export function openHttp(location: HttpLocation, { dispatcherUntil }: Connection
     throw refused(REASONS[status] ?? `its server answered ${status}`)
   }
 
-  /** validator of the initial response, for If-Range */
+  /** of the response whose bytes have been delivered */
   let version: string | undefined
+  /** of those bytes, if there is no version */
+  let delivered = createHash('sha256')
+  const changed = (): NightshiftError =>
+    new NightshiftError(
+      'NS_E_INPUT_UNREADABLE',
+      `${remoteLocationName(location)}: the file has changed while its download was interrupted`,
+      { remedy: 'run the job again when nothing writes there' }
+    )
 
   async function* read(start: number, signal: AbortSignal): AsyncGenerator<Uint8Array> {
-    const range = { range: `bytes=${start}-`, ...(version === undefined ? {} : { 'if-range': version }) }
-    const response = await get(start === 0 ? {} : range, signal)
-    if (start === 0) version = versionOf(response)
-    // a full response means no range support, or changed content
-    const skip = response.status === 206 ? 0 : start
-    if (skip > 0 && (version === undefined || version !== versionOf(response))) {
-      await response.body?.cancel()
-      throw refused('the connection was lost, and the file has changed, or its server cannot say whether it did')
+    if (start > 0 && version !== undefined) return yield* readRest(start, version, signal)
+    const response = await get({}, signal)
+    if (start === 0) {
+      version = versionOf(response)
+      delivered = createHash('sha256')
     }
-    yield* skipBytes((response.body ?? []) as AsyncIterable<Uint8Array>, skip)
+    // Without a version, only the bytes themselves can show that the file still starts as it did.
+    const data = start === 0 ? bodyOf(response) : skipKnownBytes(bodyOf(response), start, delivered.copy(), changed)
+    for await (const bytes of data) {
+      if (version === undefined) delivered.update(bytes)
+      yield bytes
+    }
+  }
+
+  async function* readRest(start: number, wanted: string, signal: AbortSignal): AsyncGenerator<Uint8Array> {
+    const response = await get({ range: `bytes=${start}-`, 'if-range': wanted }, signal)
+    // a server may ignore If-Range, the range, or both
+    const first = response.status === 206 ? (firstByteOf(response) ?? start) : 0
+    if (versionOf(response) !== wanted || first > start) {
+      await response.body?.cancel()
+      throw changed()
+    }
+    yield* skipBytes(bodyOf(response), start - first)
   }
 
   return {
@@ -99,11 +121,38 @@ function isWhole({ headers }: Response): boolean {
 /** Some servers compress although they are asked not to. */
 const isCompressed = ({ headers }: Response): boolean => (headers.get('content-encoding') ?? 'identity') !== 'identity'
 
-/** A strong ETag, else Last-Modified. A weak ETag does not guarantee identical bytes. */
+/** A strong ETag. Neither a weak one nor Last-Modified guarantees identical bytes. */
 function versionOf(response: Response): string | undefined {
-  const tag = response.headers.get('etag') ?? 'W/'
-  if (isCompressed(response)) return undefined
-  return tag.startsWith('W/') ? (response.headers.get('last-modified') ?? undefined) : tag
+  const tag = response.headers.get('etag')
+  return tag === null || tag.startsWith('W/') || isCompressed(response) ? undefined : tag
+}
+
+function firstByteOf({ headers }: Response): number | undefined {
+  const first = /^bytes (\d+)-/.exec(headers.get('content-range') ?? '')?.[1]
+  return first === undefined ? undefined : Number(first)
+}
+
+const bodyOf = (response: Response): AsyncIterable<Uint8Array> => (response.body ?? []) as AsyncIterable<Uint8Array>
+
+/** Skips the first `count` bytes, and throws `changed` unless they are those that `known` has hashed. */
+async function* skipKnownBytes(
+  data: AsyncIterable<Uint8Array>,
+  count: number,
+  known: Hash,
+  changed: () => Error
+): AsyncGenerator<Uint8Array> {
+  const skipped = createHash('sha256')
+  let left = count
+  for await (const piece of data) {
+    const head = piece.subarray(0, left)
+    if (head.length > 0) {
+      skipped.update(head)
+      left -= head.length
+      if (left === 0 && !skipped.digest().equals(known.digest())) throw changed()
+    }
+    if (head.length < piece.length) yield piece.subarray(head.length)
+  }
+  if (left > 0) throw changed()
 }
 
 /** The name from Content-Disposition if it is valid, else the last segment of the final URL. */

@@ -286,9 +286,11 @@ function s3Bucket(Bucket: string, client: S3Client): Bucket {
     },
     async read({ key: Key, version: IfMatch }, start, abortSignal) {
       const query = new GetObjectCommand({ Bucket, Key, IfMatch, ...(start > 0 ? { Range: `bytes=${start}-` } : {}) })
-      const { Body, ContentRange } = await client.send(query, { abortSignal })
+      const { Body, ContentRange, ETag } = await client.send(query, { abortSignal })
+      const body = Body as Readable
       // an S3-compatible server may ignore the range
-      return skipBytes(Body as Readable, ContentRange === undefined ? start : 0)
+      const data = skipBytes(body, ContentRange === undefined ? start : 0)
+      return { data, version: ETag, discard: () => body.destroy() }
     },
     async write(Key, Body, size, signal, sha256) {
       const partSize = Math.max(PART_BYTES, Math.ceil(size / MAX_PARTS))

@@ -23,6 +23,9 @@ export interface StoredObject {
   readonly isRetained?: boolean
 }
 
+/** Servers differ in whether they quote an ETag, and a proxy may mark it as weak. */
+export const bareVersion = (version: string | undefined): string | undefined => version?.replaceAll(/^W\/|"/g, '')
+
 export interface RemoteFile {
   /** relative, `/`-separated */
   readonly path: string

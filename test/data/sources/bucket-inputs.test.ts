@@ -3,7 +3,7 @@ import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { listInput } from '../../../src/coordinator/io/list-input.ts'
 import { type Bucket, bucketStore } from '../../../src/data/sources/bucket.ts'
-import { openRemoteStore } from '../../../src/data/sources/remote-stores.ts'
+import { openRemoteStore, readRemoteFile } from '../../../src/data/sources/remote-stores.ts'
 import { checkRelativePath } from '../../../src/model/paths.ts'
 import { simulatedJob } from '../../simulation/jobs.ts'
 import { startService } from './service.ts'
@@ -88,4 +88,22 @@ it.each([
   await (isFile
     ? expect(read).resolves.toBe('data')
     : expect(read).rejects.toHaveProperty('code', 'NS_E_INPUT_UNREADABLE'))
+})
+
+it.each([
+  ['another ETag', ['"1"', '"2"']],
+  ['no ETag', []]
+])('does not resume an object from a server that ignores If-Match and sends %s', async (_, etags) => {
+  let reads = 0
+  const { connections, endpoint } = await startService(({ method }, response) => {
+    const etag = etags[reads]
+    response.writeHead(200, { 'content-length': 4, ...(etag === undefined ? {} : { etag }) })
+    if (method === 'HEAD') response.end()
+    else if (reads++ > 0) response.end('NEW!')
+    else response.write('ol', () => response.socket?.end())
+  })
+  const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: 'a.txt', region: 'r', endpoint }, connections)
+  const [file] = await store.list(signal)
+  await expect(text(readRemoteFile(file!, signal))).rejects.toMatchObject({ code: 'NS_E_INPUT_UNREADABLE' })
+  expect(reads).toBe(2)
 })

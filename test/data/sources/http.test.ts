@@ -108,17 +108,38 @@ describe('the HTTP source', () => {
     expect((await fetched('/a')).data.equals(CONTENT)).toBe(true)
   })
 
-  it('refuses to resume a file that changed or has no validator', async () => {
-    let version = 0
-    answer = interruptedHandler({ ranges: false, headers: () => ({ etag: `"${version++}"` }) })
-    await expect(fetched('/a')).rejects.toMatchObject({
-      code: 'NS_E_INPUT_UNREADABLE',
-      message: expect.stringMatching(/changed/)
+  describe.each<[string, (version: number) => Record<string, string>]>([
+    ['no validator', () => ({})],
+    ['an ETag', version => ({ etag: `"${version}"` })],
+    ['a weak ETag that stays', () => ({ etag: 'W/"1"' })],
+    ['a Last-Modified that stays', () => ({ 'last-modified': 'Fri, 01 Jan 2027 00:00:00 GMT' })]
+  ])('from a server with %s, which ignores If-Range', (_, validators) => {
+    /** Breaks off halfway through CONTENT, and then serves `next`. */
+    function replaceHalfway(next: Buffer, hasRanges: boolean): void {
+      let content: Buffer = CONTENT
+      let isCut = false
+      answer = ({ headers: { range } }, response) => {
+        const start = hasRanges ? Number(/bytes=(\d+)-/.exec(range ?? '')?.[1] ?? 0) : 0
+        const headers = { 'content-length': content.length - start, ...validators(content === CONTENT ? 1 : 2) }
+        response.writeHead(start > 0 ? 206 : 200, headers)
+        if (isCut) return void response.end(content.subarray(start))
+        response.write(content.subarray(0, HALF))
+        onHalfRead = () => {
+          isCut = true
+          content = next
+          response.destroy()
+        }
+      }
+    }
+
+    it.each([true, false])('resumes the same file (ranges: %s)', async hasRanges => {
+      replaceHalfway(CONTENT, hasRanges)
+      expect((await fetched('/a')).data.equals(CONTENT)).toBe(true)
     })
-    answer = interruptedHandler({ ranges: false, headers: () => ({}) })
-    await expect(fetched('/a')).rejects.toMatchObject({
-      code: 'NS_E_INPUT_UNREADABLE',
-      message: expect.stringMatching(/changed/)
+
+    it.each([true, false])('refuses another file of the same size (ranges: %s)', async hasRanges => {
+      replaceHalfway(Buffer.from(CONTENT).reverse(), hasRanges)
+      await expect(fetched('/a')).rejects.toMatchObject({ code: 'NS_E_INPUT_UNREADABLE' })
     })
   })
 

@@ -284,7 +284,7 @@ it.each([
 
 it('resumes a read on a server that ignores ranges', async () => {
   const { connections, endpoint } = await startService((_, response) => {
-    response.writeHead(200, { 'content-length': 6 }).end('abcdef')
+    response.writeHead(200, { 'content-length': 6, etag: '"1"' }).end('abcdef')
   })
   const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: 'a', region: 'r', endpoint }, connections)
   const { signal } = new AbortController()

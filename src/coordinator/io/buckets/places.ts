@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto'
 import { readRemoteFile } from '../../../data/sources/remote-stores.ts'
 import {
+  bareVersion,
   type BucketObjects,
   ObjectChanged,
   type RemoteStore,
@@ -47,9 +48,8 @@ export class BucketClient {
   }
 }
 
-/** Servers differ in whether they quote an ETag. */
 export const isSameVersion = (a: StoredObject, b: StoredObject | undefined): boolean =>
-  a.size === b?.size && a.version?.replaceAll('"', '') === b?.version?.replaceAll('"', '')
+  a.size === b?.size && bareVersion(a.version) === bareVersion(b?.version)
 
 /** Reads the version of an object that a job has seen before. */
 export async function* readVersion(
