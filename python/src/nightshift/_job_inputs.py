@@ -43,7 +43,7 @@ def upload_input(http: Http, input: StrPath | bytes, trust: str | None, with_hid
         return [_upload(http, "data.bin", io.BytesIO(input))]
     try:
         root = Path(os.path.realpath(input, strict=True))
-        files = {root.name: root} if root.is_file() else _select(http, root, trust, with_hidden)
+        files = {Path(input).name: root} if root.is_file() else _select(http, root, trust, with_hidden)
         # the order of all clients: by UTF-16 code unit
         names = sorted(files, key=lambda name: unicodedata.normalize("NFC", name).encode("utf-16-be"))
         return [_upload(http, name, files[name].open("rb")) for name in names]

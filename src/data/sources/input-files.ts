@@ -1,4 +1,4 @@
-import { access, constants, type FileHandle, mkdtemp, open, realpath, rmdir, stat, writeFile } from 'node:fs/promises'
+import { access, constants, type FileHandle, mkdtemp, open, rmdir, stat, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
 import { addAbortSignal, type Readable } from 'node:stream'
@@ -106,7 +106,7 @@ async function listFiles(path: string): Promise<SourceFile[]> {
   if (!info.isDirectory() && !info.isFile()) throw new Error('it is neither a file nor a directory')
   if (info.isFile()) {
     await access(path, constants.R_OK)
-    return [sourceFile({ path: checkRelativePath(basename(await realpath(path))), hostPath: path, size: info.size })]
+    return [sourceFile({ path: checkRelativePath(basename(path)), hostPath: path, size: info.size })]
   }
   const files = await listDirectoryFiles(path, {
     ignored: OS_METADATA_FILES,
