@@ -124,8 +124,16 @@ export function diskFull(freeMiB: number): Failure {
 
 const MAX_LINE_CHARS = 300
 
+/** A progress bar ends its lines with a carriage return. */
 export function lastLine(text: string): string {
-  return text.trimEnd().split('\n').at(-1)?.trim().slice(0, MAX_LINE_CHARS) ?? ''
+  return (
+    text
+      .trimEnd()
+      .split(/[\r\n]/)
+      .at(-1)
+      ?.trim()
+      .slice(0, MAX_LINE_CHARS) ?? ''
+  )
 }
 
 function seconds(ms: number): string {

@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
+import { GAP_MARK } from '../../src/runtime/log-tail.ts'
 import { SOAK } from '../support/full.ts'
 import { HAS_ENGINE, openRig, type Rig, CONTAINER_SKIP_REASON } from './support/engine.ts'
 import { busyboxLayer, makeImage, tar, type TestImage } from './support/image.ts'
@@ -116,7 +117,7 @@ describe.skipIf(CONTAINER_SKIP_REASON !== undefined)('hostile apps', () => {
       { limits: { wallMs: 900_000 } }
     )
     expect(outcome).toMatchObject({ ok: true, logs: { truncated: true, stderr: 'done\n' } })
-    expect(outcome.logs.stdout.length).toBe(64 * 1024)
+    expect(outcome.logs.stdout.length).toBe(64 * 1024 + GAP_MARK.length)
   })
 
   it('an app that ignores SIGTERM is killed at the deadline', async () => {

@@ -1,6 +1,7 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { createPythonWasmExecutor } from '../../src/runtime/python/python-executor.ts'
+import { GAP_MARK } from '../../src/runtime/log-tail.ts'
 import type { Executor } from '../../src/model/task.ts'
 import { FULL } from '../support/full.ts'
 import { cacheDir, inMemory, MIB, pythonTask, run } from './support/tasks.ts'
@@ -164,11 +165,12 @@ for _ in range(3000):
   it('truncates output at the log limit', async () => {
     const { outcome, live } = await run(
       executor,
-      pythonTask('for _ in range(200_000): print("x" * 999)', { limits: { logBytes: 5000 } })
+      pythonTask('for _ in range(200_000): print("x" * 999)\nprint("last")', { limits: { logBytes: 5000 } })
     )
     expect(outcome.ok).toBe(true)
     expect(outcome.logs).toEqual({ stdout: live, stderr: '', truncated: true })
-    expect(live.length).toBe(5000)
+    expect(live.split(GAP_MARK).map(part => part.length)).toEqual([2500, 2500])
+    expect(live.slice(-7)).toBe('x\nlast\n')
   })
 
   it('shows output while the app still runs, and cancels', async () => {

@@ -1,7 +1,7 @@
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { FILE_HEADER, FRAME, FRAME_MAX } from '../../src/runtime/runner/messages.ts'
+import { FILE_HEADER, FORWARDED_LOG_BYTES, FRAME, FRAME_MAX } from '../../src/runtime/runner/messages.ts'
 import { ResultStream } from '../../src/runtime/sandbox/result-stream.ts'
 import { FrameDecoder, taskMessage } from '../../src/runtime/sandbox/runner-frames.ts'
 import { RunnerProcess } from '../../src/runtime/sandbox/runner-process.ts'
@@ -90,7 +90,7 @@ describe.runIf(process.platform === 'linux')('a compromised runner', () => {
 
   it.each([
     ['results byte by byte', FRAME.data, 1],
-    ['more output than is kept', FRAME.stdout, 12],
+    ['more output than a runner forwards', FRAME.stdout, 2 * FORWARDED_LOG_BYTES],
     ['empty output', FRAME.stderr, 0]
   ])('is killed when it sends %s', (_, kind, bytes) => {
     const session = begin(20_000)

@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { createHostExecutor } from '../../src/runtime/host/host-executor.ts'
+import { GAP_MARK } from '../../src/runtime/log-tail.ts'
 import { MarkerScanner } from '../../src/runtime/warm/protocol.ts'
 import { WarmPool } from '../../src/runtime/warm/warm-pool.ts'
 import type { Executor, RunGate, Task } from '../../src/model/task.ts'
@@ -69,9 +70,10 @@ describe('a warm process', () => {
   it('gives each chunk its own input, variables, results and log', async () => {
     const { chunk } = await openPool()
     const options = { setup: 'print("loaded")', limits: { logBytes: 100 } }
-    const first = await chunk('os.makedirs("a/b"); write("a/b/c", 7); sys.stderr.write("x" * 600000)', options)
+    const first = await chunk('os.makedirs("a/b"); write("a/b/c", 7); sys.stderr.write("x" * 600000 + "!")', options)
     expect(first.files).toEqual({ count: '1', 'a/b/c': '7' })
-    expect(first.logs).toEqual({ stdout: 'loaded\n', stderr: 'x'.repeat(100), truncated: true })
+    const stderr = `${'x'.repeat(50)}${GAP_MARK}${'x'.repeat(49)}!`
+    expect(first.logs).toEqual({ stdout: 'loaded\n', stderr, truncated: true })
     const second = await chunk('print(os.environ["CHUNK_NUMBER"], os.listdir(), end="")', options)
     expect(second.files).toEqual({ count: '2' })
     expect(second.logs).toEqual({ stdout: "1 ['count']", stderr: '', truncated: false })

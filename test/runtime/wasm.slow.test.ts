@@ -2,6 +2,7 @@ import { execFileSync } from 'node:child_process'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import wabt from 'wabt'
 import { LogCapture } from '../../src/runtime/log-capture.ts'
+import { GAP_MARK } from '../../src/runtime/log-tail.ts'
 import { RunClock } from '../../src/runtime/run-clock.ts'
 import { detectIsolation } from '../../src/runtime/sandbox/isolation.ts'
 import { RunnerProcess } from '../../src/runtime/sandbox/runner-process.ts'
@@ -225,7 +226,8 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
     clock.restart(700)
     const { outcome, live } = await ran
     expect(outcome).toMatchObject({ ok: false, code: 'TIMEOUT', logs: { truncated: true } })
-    expect(live.length).toBe(5000)
+    expect(live.indexOf(GAP_MARK)).toBe(2500)
+    expect(live.length).toBe(5000 + GAP_MARK.length)
   })
 
   it('runs many tasks of one bundle, and requeues those behind a stuck one', async () => {

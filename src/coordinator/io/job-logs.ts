@@ -18,6 +18,10 @@ export interface LogLine {
   readonly text: string
 }
 
+/** Both streams, and the marks that say what they leave out. */
+const MAX_ATTEMPT_CHARS = 2 * LIMITS.attemptLogBytes + 1024
+const CUT_MARK = '\n[log cut here]\n'
+
 /** Task output, one NDJSON file per job. Nothing depends on logs, so they are not synced. */
 export class JobLogs {
   readonly #dir: () => string
@@ -27,6 +31,8 @@ export class JobLogs {
   /** characters stored, by job and attempt */
   readonly #attemptChars = new Map<string, Map<string, number>>()
   readonly #jobChars = new Map<string, number>()
+  /** jobs whose log has reached its limit, and says so */
+  readonly #fullJobs = new Set<string>()
   /** notified when new lines are readable */
   readonly fresh = new JobListeners()
   #pending = new Map<string, string[]>()
@@ -85,10 +91,11 @@ export class JobLogs {
     const key = `${attempt.chunk}/${attempt.epoch}`
     const used = attempts.get(key) ?? 0
     const total = this.#jobChars.get(attempt.jobId) ?? 0
-    const remaining = Math.min(2 * LIMITS.attemptLogBytes - used, this.#maxChars - total)
-    if (remaining <= 0) return ''
+    const remaining = Math.min(MAX_ATTEMPT_CHARS - used, this.#maxChars - total)
+    if (used > MAX_ATTEMPT_CHARS || this.#fullJobs.has(attempt.jobId)) return ''
+    if (text.length > this.#maxChars - total) this.#fullJobs.add(attempt.jobId)
     attempts.set(key, used + text.length)
-    return text.length <= remaining ? text : text.slice(0, remaining) + '\n[log cut here]\n'
+    return text.length <= remaining ? text : text.slice(0, Math.max(0, remaining)) + CUT_MARK
   }
 
   async #flush(jobId: string): Promise<void> {
@@ -130,6 +137,7 @@ export class JobLogs {
   ended(jobId: string): void {
     this.#attemptChars.delete(jobId)
     this.#jobChars.delete(jobId)
+    this.#fullJobs.delete(jobId)
   }
 
   async remove(jobId: string): Promise<void> {

@@ -144,7 +144,7 @@ async function started<T>(step: Promise<T>): Promise<T> {
 
 function missingProgram(exitCode: number, logs: LogCapture): string | undefined {
   if (![1, 126, 127].includes(exitCode)) return undefined
-  const { stdout, stderr } = logs.kept
+  const { stdout, stderr } = logs.end()
   return stdout === '' ? INIT_FAILURE.exec(stderr)?.[1] : undefined
 }
 

@@ -208,7 +208,7 @@ export class DirectContainers {
         spentMs
       }
     )
-    const missing = end.exitCode === 1 && logs.kept.stdout === '' ? missingProgram(logs.kept.stderr) : undefined
+    const missing = end.exitCode === 1 && logs.end().stdout === '' ? missingProgram(logs.end().stderr) : undefined
     if (missing !== undefined) return { missing, wallMs: end.usage.wallMs }
     return { outcome: await programOutcome(end, { task, io, logs, area: start.area, scratchDir: this.#shared.path }) }
   }

@@ -110,12 +110,12 @@ class ContainerRun {
     if ('exitCode' in ended && 'usage' in ended) {
       // TOCTOU: a live container could swap a result directory for a symlink during collection
       if (this.mayStillRun && ended.stopped === undefined)
-        return { ...withoutRun(collectorFailure('its container could not be removed')), logs: this.#logs.kept }
+        return { ...withoutRun(collectorFailure('its container could not be removed')), logs: this.#logs.end() }
       const { host, task, io, dirs } = this.#input
       const { area } = this.starts.at(-1) ?? dirs
       return await programOutcome(ended, { task, io, logs: this.#logs, area, scratchDir: host.scratchDir })
     }
-    return { ...withoutRun(ended), logs: this.#logs.kept }
+    return { ...withoutRun(ended), logs: this.#logs.end() }
   }
 
   /** Creates the container in advance and starts it when a slot is free. */

@@ -222,11 +222,8 @@ class MachineExecutor implements Executor {
 type HostRunInput = Pick<HostRun, 'host' | 'gpus' | 'programs' | 'args'> & { readonly task: Task; readonly io: TaskIo }
 
 /** The outcome if the entry point is not executable or its interpreter is missing. */
-function notStarted(
-  { exitCode, usage }: ProgramEnd,
-  { kept }: LogCapture,
-  entrypoint: string
-): TaskOutcome | undefined {
+function notStarted({ exitCode, usage }: ProgramEnd, logs: LogCapture, entrypoint: string): TaskOutcome | undefined {
+  const kept = logs.end()
   const why = exitCode === 0 ? undefined : missingProgram(kept.stderr)
   if (why === undefined) return undefined
   const failure = appFailure('ENTRYPOINT_INVALID', `${entrypoint} could not be started: ${why}`, exitCode)

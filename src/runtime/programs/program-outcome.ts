@@ -37,7 +37,7 @@ interface OutcomeContext {
 export async function programOutcome(end: ProgramEnd, context: OutcomeContext): Promise<TaskOutcome> {
   const { limits } = context.task
   const { collect, signal } = context.io
-  const logs = context.logs.kept
+  const logs = context.logs.end()
   const fail = (failure: Failure): TaskOutcome => ({
     ok: false,
     ...withImageHint(withNetworkHint(failure, context.task, logs), context.task, logs),

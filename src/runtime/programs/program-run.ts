@@ -148,10 +148,10 @@ async function runIn(
     // Node reports exit code 0 for an unnamed signal
     const isSignalled = code === null || (code === 0 && !isConfigured)
     const exitCode = isSignalled ? 128 + (signal === null ? 0 : constants.signals[signal]) : code
-    const isMissing = missingProgram(logs.kept.stderr) !== undefined
+    const isMissing = missingProgram(logs.end().stderr) !== undefined
     const hasRun = isConfigured || isMissing || (isSignalled && status.includes('"child-pid"'))
     if (!hasRun && watch.stopped === undefined && !oomKilled)
-      throw new Error(logs.kept.stderr.trim().slice(-500) || `the sandbox ended with code ${exitCode}`)
+      throw new Error(logs.end().stderr.trim().slice(-500) || `the sandbox ended with code ${exitCode}`)
     const usage = { wallMs, cpuMs, peakMemoryBytes: peakBytes }
     return { exitCode, oomKilled, usage, stopped: watch.stopped }
   } finally {

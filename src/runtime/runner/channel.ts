@@ -103,14 +103,3 @@ function header(kind: number, length: number): Buffer {
   bytes[4] = kind
   return bytes
 }
-
-/** Forwards up to `limit` bytes of output, plus one to signal truncation. */
-export function logWriter(channel: Channel, kind: number, limit: number): (bytes: Uint8Array) => void {
-  let left = limit + 1
-  return bytes => {
-    if (left <= 0) return
-    const part = bytes.subarray(0, left)
-    left -= part.byteLength
-    for (let at = 0; at < part.byteLength; at += 32 * 1024) channel.send(kind, part.subarray(at, at + 32 * 1024), true)
-  }
-}

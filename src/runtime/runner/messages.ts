@@ -81,3 +81,9 @@ export interface FrameStart {
 
 /** What it would write to stdout, or its end, with the error if it crashed. */
 export type FrameOutput = { readonly bytes: Uint8Array } | { readonly exit: string }
+
+export const LOG_FRAME_BYTES = 32 * 1024
+/** How much of each output stream a runner forwards as it comes, by `logFrameCost`. */
+export const FORWARDED_LOG_BYTES = 8 * 1024 * 1024
+/** A short frame costs the node more than its bytes. */
+export const logFrameCost = (payload: Uint8Array): number => Math.max(payload.byteLength, 64)

@@ -1,7 +1,8 @@
 import { runMain } from '#runner-host'
 import { CHECKPOINT_EXIT_CODE } from '../../model/checkpoint.ts'
 import { APP_DIR, CHECKPOINT_DIR } from '../task-layout.ts'
-import { Channel, logWriter } from './channel.ts'
+import { Channel } from './channel.ts'
+import { withLogWriters } from './log-writer.ts'
 import { CheckpointSender, decodeCheckpoint } from './checkpoints.ts'
 import { keepByteOrderMarks } from './preserve-bom.ts'
 import { lockDown } from './lockdown.ts'
@@ -44,15 +45,14 @@ function runTask(
   const checkpoints = task.checkpointSize === undefined ? undefined : watchCheckpoints(interpreter, channel, task)
   // from here on, a crash is attributed to the app
   channel.send(FRAME.begun, new Uint8Array(0), true)
-  interpreter.onOutput(
-    logWriter(channel, FRAME.stdout, task.limits.logBytes),
-    logWriter(channel, FRAME.stderr, task.limits.logBytes)
-  )
   const quota = new FileQuota(interpreter.fs, task.limits, task.outputDir, interpreter.memoryBytes)
   capMemory(task.limits.memoryBytes, () => quota.fileBytes)
   let end: { exit: number; memory: boolean }
   try {
-    end = interpreter.run(task.entrypoint, task.env)
+    end = withLogWriters(channel, task.limits.logBytes, (stdout, stderr) => {
+      interpreter.onOutput(stdout, stderr)
+      return interpreter.run(task.entrypoint, task.env)
+    })
   } catch (error) {
     const status = (error as { status?: unknown }).status
     if (typeof status !== 'number')

@@ -1,7 +1,8 @@
 import { runMain } from '#runner-host'
 import { comparePaths } from '../../model/paths.ts'
 import { APP_DIR } from '../task-layout.ts'
-import { Channel, logWriter } from './channel.ts'
+import { Channel } from './channel.ts'
+import { withLogWriters } from './log-writer.ts'
 import { decodeCheckpoint } from './checkpoints.ts'
 import { keepByteOrderMarks } from './preserve-bom.ts'
 import { type DoneReport, FRAME, type PlacedFile, type StopKind, type TaskHeader } from './messages.ts'
@@ -46,14 +47,8 @@ function runTask(
   const report = startReport()
   const module = compiled(bundle, task)
   if (!(module instanceof WebAssembly.Module)) return report({ exit: 126, ...module })
-  const { results, ...end } = runModule(
-    module,
-    task,
-    bundle.files,
-    files,
-    logWriter(channel, FRAME.stdout, task.limits.logBytes),
-    logWriter(channel, FRAME.stderr, task.limits.logBytes),
-    saved && { saved, channel }
+  const { results, ...end } = withLogWriters(channel, task.limits.logBytes, (stdout, stderr) =>
+    runModule(module, task, bundle.files, files, stdout, stderr, saved && { saved, channel })
   )
   for (const [path, bytes] of results) channel.sendFile(path, bytes)
   return report(end)

@@ -18,7 +18,15 @@ import {
 } from '../failures.ts'
 import { LogCapture } from '../log-capture.ts'
 import { RunClock } from '../run-clock.ts'
-import { type DoneReport, FRAME, FRAME_MAX, INLINE_FILE } from '../runner/messages.ts'
+import {
+  type DoneReport,
+  FORWARDED_LOG_BYTES,
+  FRAME,
+  FRAME_MAX,
+  INLINE_FILE,
+  LOG_FRAME_BYTES,
+  logFrameCost
+} from '../runner/messages.ts'
 import { ResultStream } from './result-stream.ts'
 import { FrameError, parseDone, parseFile, type TaskMessage } from './runner-frames.ts'
 import type { Runner, RunnerExit } from './runner-process.ts'
@@ -183,7 +191,7 @@ export class TaskSession {
       cpuMs: this.#report?.cpuMs ?? Math.min(wallMs, this.#killedCpuMs),
       peakMemoryBytes: Math.max(this.#report?.peakBytes ?? 0, this.#peakBytes)
     }
-    const logs = this.#logs.kept
+    const logs = this.#logs.end()
     this.#resolve(
       this.#failure === undefined ? { ok: true, usage, logs } : { ok: false, ...this.#failure, usage, logs }
     )
@@ -196,8 +204,9 @@ export class TaskSession {
     this.#runner.thaw()
     this.#report = report
     if (this.#results.missing > 0) throw new FrameError('a final report in the middle of a file')
-    const failure = reportFailure(report, this.task.limits, this.task.entrypoint, this.#logs.kept)
-    this.#failure ??= failure && withNetworkHint(failure, this.task, this.#logs.kept)
+    const logs = this.#logs.end()
+    const failure = reportFailure(report, this.task.limits, this.task.entrypoint, logs)
+    this.#failure ??= failure && withNetworkHint(failure, this.task, logs)
   }
 
   #openFile(payload: Buffer): void {
@@ -242,10 +251,11 @@ export class TaskSession {
     return this.task.checkpointMemory
   }
 
-  /** A runner sends at most one byte over the limit. Anything more is a flood that would monopolize the node. */
+  /** More than a runner's `LogWriter` sends is a flood that would monopolize the node. */
   #addLog(stream: LogStream, payload: Buffer): void {
-    this.#printed[stream] += payload.byteLength
-    if (payload.byteLength === 0 || this.#printed[stream] > this.task.limits.logBytes + 1)
+    this.#printed[stream] += logFrameCost(payload)
+    const maxBytes = FORWARDED_LOG_BYTES + 2 * LOG_FRAME_BYTES + this.task.limits.logBytes
+    if (payload.byteLength === 0 || this.#printed[stream] > maxBytes)
       throw new FrameError('more output than the log limit')
     this.#logs.add(stream, payload)
   }

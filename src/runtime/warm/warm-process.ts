@@ -141,7 +141,7 @@ export class WarmProcess {
     }
     this.#chunk = chunk
     for (const stream of ['stdout', 'stderr'] as const)
-      chunk.logs.add(stream, Buffer.from(this.#backlog?.kept[stream] ?? ''))
+      chunk.logs.add(stream, Buffer.from(this.#backlog?.end()[stream] ?? ''))
     this.#backlog = undefined
     const leaveGate = io.gate?.onChange(followGate)
     followGate()
@@ -193,7 +193,7 @@ export class WarmProcess {
     this.#completed++
     const cpuMs = this.#cpuSinceLastChunk(sample?.cpuMs ?? 0)
     const usage = { wallMs: clock.ranMs, cpuMs, peakMemoryBytes: sample?.peakBytes ?? 0, outputBytes }
-    return { ok: true, usage, logs: logs.kept }
+    return { ok: true, usage, logs: logs.end() }
   }
 
   /** Waits for the ready marker, for at most the task's timeout. */
@@ -212,7 +212,8 @@ export class WarmProcess {
     return this.#markers > 0 && chunk.failure === undefined
   }
 
-  #outcomeOfExit({ failure, isSent, clock, logs: { kept: logs } }: Chunk, end: TaskOutcome): TaskOutcome | NotRun {
+  #outcomeOfExit({ failure, isSent, clock, logs: capture }: Chunk, end: TaskOutcome): TaskOutcome | NotRun {
+    const logs = capture.end()
     const usage = { ...end.usage, wallMs: clock.ranMs, cpuMs: this.#cpuSinceLastChunk(end.usage.cpuMs) }
     if (failure !== undefined) return { ok: false, ...failure, usage, logs }
     if (!isSent && this.#completed > 0) return 'retry'
