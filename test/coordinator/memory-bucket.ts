@@ -63,9 +63,10 @@ export class MemoryBucket {
       },
       read: async (object, start) => {
         const content = this.#contentOf(object).subarray(start)
-        return (async function* () {
+        const data = (async function* () {
           yield content
         })()
+        return { data, version: object.version, discard: () => undefined }
       },
       write: async (key, data) => {
         await this.#write(key, await buffer(data))

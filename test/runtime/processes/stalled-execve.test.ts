@@ -52,7 +52,7 @@ describe.runIf(process.platform === 'linux')('an app that can stall execve', () 
     expect(ownMs() - beforeMs).toBeGreaterThanOrEqual(reportedMs)
     const read = vi.mocked(readFileSync).mock.calls.map(([path]) => path)
     expect(read).toContain(`/proc/${process.pid}/stat`)
-    expect(read).not.toContain(`/proc/${logs.kept.stdout.trim()}/stat`)
+    expect(read).not.toContain(`/proc/${logs.end().stdout.trim()}/stat`)
   })
 
   it('is killed as container init without reading /proc/PID/stat', async () => {
