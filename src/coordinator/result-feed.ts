@@ -6,13 +6,14 @@ import { attemptsIn } from './attempt.ts'
 import { type Chunk, isStored, type Job } from './job-state.ts'
 import { FEED, type FeedEntry, RESULTS } from './tables.ts'
 import type { Turn } from './turn.ts'
+import { hasComparedContent } from './verification/pipeline/unchecked.ts'
 
 /** Stores an accepted result, after its coverage is counted. */
 export function publishResult(turn: Turn, job: Job, chunk: Chunk, files: readonly FileRef[]): void {
   const { record } = job
   turn.write(RESULTS.put([record.id, chunk.index], files))
   if (record.open !== undefined) record.open.bytes += chunk.input.size + totalSize(files)
-  chunk.event = append(turn, job, chunk, { kind: 'accepted' })
+  chunk.event = append(turn, job, chunk, { kind: 'accepted' }, files)
   if (isSought(job, files)) record.found ??= chunk.index
 }
 
@@ -43,13 +44,20 @@ export function backfillFeed(turn: Turn, job: Job): void {
   }
 }
 
-function append(turn: Turn, job: Job, chunk: Chunk, what: Pick<FeedEntry, 'kind' | 'error'>): number {
+function append(
+  turn: Turn,
+  job: Job,
+  chunk: Chunk,
+  what: Pick<FeedEntry, 'kind' | 'error'>,
+  files: readonly FileRef[] = []
+): number {
   const { record } = job
   const { index, epoch, app, input, coverage, reused } = chunk
   const position = record.events ?? 0
   record.events = position + 1
   const workers = (reused?.by ?? attemptsIn(chunk, 'VERIFIED', 'SETTLED')).map(({ worker }) => worker)
-  const checked = coverage === 'compared' || workers.includes(turn.state.self) || undefined
+  const isConfirmed = coverage === 'compared' || workers.includes(turn.state.self)
+  const checked = (isConfirmed && hasComparedContent(job, chunk, files)) || undefined
   const entry = { ...what, chunk: index, epoch, app, key: input.key, workers, checked, bytes: record.open?.bytes }
   turn.write(FEED.put([record.id, position], entry))
   turn.saveJob(job)

@@ -28,7 +28,8 @@ import { type Chunk, chunksAt, type AttemptContext, idOf, type Job } from '../..
 import { type CoordinatorState, RECONNECT_GRACE_MS } from '../../state.ts'
 import { publishResult } from '../../result-feed.ts'
 import type { Turn } from '../../turn.ts'
-import { closeBatches, leaveOpenBatch, noteBatchMoved, passedBatches } from './audits.ts'
+import { lostToExactMajority } from './result-groups.ts'
+import { auditWholeBatch, closeBatches, leaveOpenBatch, noteBatchMoved, passedBatches } from './audits.ts'
 import { askForFiles, noteFilesHere, owesFiles } from './awaited-files.ts'
 import { hasResultChecker } from './checker-verdicts.ts'
 import { decideAuditedResult, decideChunk, decideLateResults, workersOftenDiffer, type Plan } from './decide.ts'
@@ -153,8 +154,12 @@ function noteComparison(turn: Turn, { record }: Job, { comparisons, disagreement
 }
 
 function verify(found: AttemptContext<RevealedAttempt>, isAudited: boolean): void {
-  transitionAttempt<RevealedAttempt>(found.attempt, idOf(found), { state: 'VERIFIED' })
-  noteBatchMoved(found.job, found.attempt, isAudited)
+  const { job, chunk, attempt } = found
+  transitionAttempt<RevealedAttempt>(attempt, idOf(found), { state: 'VERIFIED' })
+  // a better value replaced this one, which nothing would do for the rest of its batch
+  const hasLost = lostToExactMajority(chunk, attempt)
+  if (hasLost) auditWholeBatch(job, attempt)
+  noteBatchMoved(job, attempt, isAudited && !hasLost)
 }
 
 /** Fetches the accepted value's files unless they are local. */

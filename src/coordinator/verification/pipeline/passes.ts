@@ -2,7 +2,7 @@ import type { AttemptContext, Chunk, Job } from '../../job-state.ts'
 import type { Turn } from '../../turn.ts'
 import { earnLeases, LEASES_PER_RESULT } from '../../scheduling/lease-quota.ts'
 import { accuserIn, reputationOf } from '../trust.ts'
-import { attemptsIn } from '../../attempt.ts'
+import { attemptsIn, type RevealedAttempt } from '../../attempt.ts'
 import { checksEachResult, passedChecker } from './checker-verdicts.ts'
 import { earnLogQuota } from '../../task-logs.ts'
 import {
@@ -14,15 +14,16 @@ import {
 } from '../../../verification/worker-reputation.ts'
 import { isAdaptive } from '../policy.ts'
 import { notifyAccepted } from '../../scheduling/attempts.ts'
+import { lostToExactMajority } from './result-groups.ts'
 import { tallyOf } from '../tallies.ts'
 import { isPlausibilityOnly } from '../../../model/checker-config.ts'
 
 /** Updates the reputation of a worker whose result was accepted, and notifies it. */
-export function creditWorker(turn: Turn, found: AttemptContext): void {
+export function creditWorker(turn: Turn, found: AttemptContext<RevealedAttempt>): void {
   const { job, chunk, attempt } = found
   if (attempt.worker === turn.state.self) return
   const reputation = reputationOf(turn.state, attempt.worker)
-  const isPass = wasChecked(job, chunk)
+  const isPass = wasChecked(job, chunk) && !lostToExactMajority(chunk, attempt)
   const host = attempt.network === undefined ? undefined : turn.state.reputations.get(hostName(attempt.network))
   // owner's jobs only: a member could rehabilitate a penalized host instantly with trivial chunks
   const counts = isPass && job.record.user === turn.state.config.user

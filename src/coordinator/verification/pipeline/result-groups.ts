@@ -1,6 +1,6 @@
 import { sha256Hex } from '#crypto'
 import type { Verdict } from '../../../model/block.ts'
-import { hostOf, isReferenceRun, revealedAttempts } from '../../attempt.ts'
+import { hostOf, isReferenceRun, type RevealedAttempt, revealedAttempts } from '../../attempt.ts'
 import type { Chunk, Job } from '../../job-state.ts'
 import { isAuthoritative } from '../attempt-policy.ts'
 
@@ -62,9 +62,23 @@ export function groupResults(job: Job, chunk: Chunk, mergesEqual: boolean): Resu
 
 /** The hosts whose results need no tolerance to equal this one. */
 export function exactHosts(chunk: Chunk, value: string): number {
-  const isExact = (other: string): boolean =>
-    other === value || (verdictOn(chunk, [value, other]) === 'yes' && distance(chunk, value, other) === 0)
-  return new Set(revealedAttempts(chunk).flatMap(run => (isExact(run.result.value) ? hostOf(run) : []))).size
+  const runs = revealedAttempts(chunk).filter(({ result }) => isExact(chunk, value, result.value))
+  return new Set(runs.map(hostOf)).size
+}
+
+function isExact(chunk: Chunk, value: string, other: string): boolean {
+  return other === value || distance(chunk, value, other) === 0
+}
+
+/**
+ * True for a result that only a tolerance makes equal to the accepted value, which more hosts gave exactly. One trusted
+ * run counts as such a majority until honest machines have been seen to need that much tolerance.
+ */
+export function lostToExactMajority(chunk: Chunk, { result }: RevealedAttempt): boolean {
+  const { value, tolerated, hasNewTolerance } = chunk
+  if (value === undefined || tolerated === undefined || isExact(chunk, value, result.value)) return false
+  if (hasNewTolerance === true && revealedAttempts(chunk).some(isAuthoritative)) return true
+  return exactHosts(chunk, value) > exactHosts(chunk, result.value)
 }
 
 function distance(chunk: Chunk, ...values: readonly string[]): number {

@@ -1,8 +1,9 @@
 // Settings under which a comparison says nothing: a glob of `check` that matches no file, and a blind rule.
 import { unmatchedGlobs } from '../../../data/compare/globs.ts'
+import { comparedFileTest } from '../../../data/compare/rules.ts'
 import { globForChunks, isCommandOutput, runsCommands } from '../../../model/command-results.ts'
 import type { FileRef } from '../../../model/files.ts'
-import { checkedFilesOf } from '../../../model/job-comparison.ts'
+import { checkedFilesOf, compareSettingsOf, usesComparator } from '../../../model/job-comparison.ts'
 import type { Chunk, Job, JobRecord } from '../../job-state.ts'
 
 const MAX_REMAINDERS = 4096
@@ -18,6 +19,13 @@ export function noteCheckedFiles({ record }: Job, files: readonly FileRef[]): vo
         globForChunks
       )
     : unmatchedGlobs(globs, files)
+}
+
+/** False if the job's rules leave nothing of this result to compare, so that any other would have agreed with it. */
+export function hasComparedContent({ record, live }: Job, { index }: Chunk, files: readonly FileRef[]): boolean {
+  if (files.length === 0 || !usesComparator(record.spec)) return true
+  const isCompared = comparedFileTest(compareSettingsOf(record.spec))
+  return files.some(({ path }) => isCompared(path)) && !live.blindChunks.has(index)
 }
 
 /** See `Comparison.remainders`. */
