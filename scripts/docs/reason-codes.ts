@@ -139,9 +139,9 @@ export const REASONS: Readonly<Record<ReasonCode, Explanation>> = {
     "`job explain` shows each worker's reason."
   ],
   TOO_FEW_WORKERS: [
-    'Too few independent workers exist for the requested confidence. Untrusted peers that share an IPv4 ' +
+    'Too few independent workers exist to check one another. Untrusted peers that share an IPv4 ' +
       'address or IPv6 /48 count as one.',
-    'Add workers elsewhere, use `coordinator --trust PEER-ID`, or lower `--confidence` or `--replicas`.'
+    'Add workers elsewhere, use `coordinator --trust PEER-ID`, or lower `--replicas`.'
   ],
   BUDGET_EXHAUSTED: [
     'The remaining budget does not cover the next chunk, or a running one, which is then recalled.',
@@ -322,7 +322,7 @@ export const REASONS: Readonly<Record<ReasonCode, Explanation>> = {
   ],
   NO_AGREEMENT: [
     'No result became credible within the allowed number of runs. The chunk fails.',
-    'Lower `--confidence`, or use `coordinator --trust PEER-ID`.'
+    'Add workers, or use `coordinator --trust PEER-ID`.'
   ],
   NOT_DETERMINISTIC: [
     'Two reference runs differed. Untrusted workers get no more chunks of the job, and no strike.',

@@ -175,12 +175,9 @@ function tooFewToAgree(
   if (isAdaptive(job)) {
     const credible = reachableCredibility(state, job, fitting, now)
     if (credible < 1 - job.policy.epsilon) {
-      const isForClass =
-        byNumericClass(job, fitting).size > 1 ||
-        fitting.some(
-          ({ peer }) =>
-            isProven(state, job, peer, now) || (comparesByClass(job) && mostlyDiffers(job.live.tallies.get(peer)))
-        )
+      const mayBeOfOwnClass = ({ peer }: WorkerView): boolean =>
+        comparesByClass(job) && (isProven(state, job, peer, now) || mostlyDiffers(job.live.tallies.get(peer)))
+      const isForClass = byNumericClass(job, fitting).size > 1 || fitting.some(mayBeOfOwnClass)
       return isForClass ? classesDiffer(job, fitting) : notCredible(job, fitting, credible)
     }
   }
@@ -300,11 +297,14 @@ function classesDiffer(job: Job, fitting: readonly WorkerView[]): Reason {
 function notCredible(job: Job, fitting: readonly WorkerView[], credible: number): Reason {
   const percent = (share: number): string => `${Math.floor(share * 1000) / 10} %`
   const { text, command } = resubmission(job.record, `--replicas ${Math.min(MAX_REPLICAS, independentAmong(fitting))}`)
+  const cause =
+    independentAmong(fitting) < 2
+      ? 'only one host can run this job, and no other can check its results'
+      : `${fitting.length} unproven workers that agree give a confidence of ${percent(credible)}, ` +
+        `${percent(1 - job.policy.epsilon)} is required`
   return reason(
     'TOO_FEW_WORKERS',
-    `${fitting.length} unproven workers that agree give a confidence of ${percent(credible)}, ` +
-      `${percent(1 - job.policy.epsilon)} is required: start more, ` +
-      `trust one with "coordinator --trust <peer>", or ${text}${sameHostHint(fitting)}`,
+    `${cause}: start more workers, trust one with "coordinator --trust <peer>", or ${text}${sameHostHint(fitting)}`,
     command
   )
 }

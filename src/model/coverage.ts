@@ -38,6 +38,28 @@ function describePlausible({ compared }: Coverage, done: number): string {
   return `${compared} of ${done} chunks found plausible${rest}; none is proved right`
 }
 
+/** What a planned job typically costs with one way of checking. */
+export interface CheckingCost {
+  /** percent, for sampling; absent if every untrusted result is checked */
+  readonly confidence?: number | undefined
+  /** the job asks for this one */
+  readonly isChosen: boolean
+  /** runs per chunk */
+  readonly executions: number
+  /** of the whole job, ByteChips */
+  readonly price: string
+}
+
+/** @param amount formats a price with its unit */
+export function describeCheckingCost(cost: CheckingCost, amount: (price: string) => string): string {
+  const { confidence, isChosen, executions, price } = cost
+  const way =
+    confidence === undefined
+      ? 'every untrusted result checked'
+      : `only a sample checked, with --confidence ${confidence}`
+  return `${way}${isChosen ? ' (this job)' : ''}: ${executions} runs per chunk, about ${amount(price)}`
+}
+
 /** How much of a job other people's machines have computed. */
 export interface VolunteerShare {
   /** the chunks that needed no run on the coordinator or an own worker, of those that the job computed */

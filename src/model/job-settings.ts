@@ -113,13 +113,17 @@ export const JOB_SETTINGS = {
     },
     traits: ['changeable', 'revised', 'inheritable']
   },
-  /** a higher one needs more runs */
+  /** selects sampling; a higher one needs more runs */
   confidence: {
-    schema: Type.Number({ minimum: 50, maximum: 99.999, default: 99 }),
-    flag: { usage: '--confidence <percent>', help: 'minimum share of correct results' },
+    schema: Type.Optional(Type.Number({ minimum: 50, maximum: 99.999 })),
+    flag: {
+      usage: '--confidence <percent>',
+      help: "check only a sample of proven workers' results, so that this share is correct in the long run",
+      defaultText: 'is to check every untrusted result'
+    },
     traits: ['templated']
   },
-  /** by default it follows from `confidence` and the workers' reputation */
+  /** by default it follows from the workers' reputation */
   replicas: {
     schema: Type.Optional(Type.Integer({ minimum: 1, maximum: 7 })),
     flag: { usage: '--replicas <n>', help: 'require N matching independent results, regardless of reputation' },

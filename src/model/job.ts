@@ -155,8 +155,8 @@ export interface JobChecks {
 }
 
 interface VerificationView {
-  /** requested, percent */
-  readonly confidence: number
+  /** percent, if the job samples results; absent if it checks every untrusted one, or has fixed replicas */
+  readonly confidence?: number | undefined
   readonly trust: string
   readonly checks: JobChecks
   /** what was checked in this job; absent before any result, and in jobs of earlier releases */

@@ -2,6 +2,7 @@ import { type Static, Type } from '@sinclair/typebox'
 import { BYC_PATTERN } from './bytechip.ts'
 import { OkCodes } from './command.ts'
 import { Choice, closed } from './files.ts'
+import { JOB_SETTINGS } from './job-settings.ts'
 import { LIMITS } from './limits.ts'
 import { CheckedFilesSchema, CompareRulesSchema, Tolerance } from './comparison.ts'
 import { JOB_DETERMINISMS } from './job-settings.ts'
@@ -46,6 +47,7 @@ export const MapParametersSchema = Type.Object(
     compare: Type.Optional(CompareRulesSchema),
     determinism: Type.Optional(Choice(MAP_DETERMINISMS)),
     replicas: Type.Optional(Type.Integer({ minimum: 1, maximum: 7 })),
+    confidence: JOB_SETTINGS.confidence.schema,
     distrust: Texts('workers whose results are not wanted'),
     budget: Type.Optional(Type.String({ pattern: BYC_PATTERN.source, description: 'maximum total cost in BYC' })),
     encoding: Type.Optional(Choice(['utf8', 'base64']))
@@ -55,5 +57,13 @@ export const MapParametersSchema = Type.Object(
 export type MapParameters = Static<typeof MapParametersSchema>
 
 /** How results of untrusted workers are checked. */
-export const VERIFICATION_OPTIONS = ['check', 'tolerance', 'compare', 'determinism', 'replicas', 'distrust'] as const
+export const VERIFICATION_OPTIONS = [
+  'check',
+  'tolerance',
+  'compare',
+  'determinism',
+  'replicas',
+  'confidence',
+  'distrust'
+] as const
 export type VerificationOptions = Readonly<Pick<MapParameters, (typeof VERIFICATION_OPTIONS)[number]>>

@@ -359,8 +359,11 @@ export interface Policy {
   readonly establishedAfter: number
 }
 
-/** @param confidence percent; default 99 */
-export function policyOf(confidence = 99): Policy {
+/** Percent. Without `--confidence`, votes must be this credible, and a sampled checker aims at it. */
+export const BASE_CONFIDENCE = 99
+
+/** @param confidence percent */
+export function policyOf(confidence = BASE_CONFIDENCE): Policy {
   const epsilon = Math.max(1e-6, 1 - confidence / 100)
   return { epsilon, establishedAfter: Math.ceil(BAD_SHARE / epsilon - 1e-9) }
 }
@@ -369,7 +372,7 @@ export function policyOf(confidence = 99): Policy {
  * | level | who | how its chunks run |
  * |---|---|---|
  * | trusted | named by the coordinator's owner | once |
- * | established | enough passes for this app | once, in batches of which some are audited |
+ * | established | enough passes for this app | twice; where results are sampled, once, in batches of which some are audited |
  * | probation | everyone else | with others, until they are credible together |
  * | banned | two strikes that are not offset | not at all |
  */

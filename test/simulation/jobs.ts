@@ -52,7 +52,12 @@ export function inputsOf(chunks: number, size: number): readonly BlobRef[] {
   }))
 }
 
-/** An accepted job record with dummy content, which the cores never read. */
+/** @param confidence undefined for the product's default, which checks every untrusted result */
+export function withConfidence(record: JobRecord, confidence: number | undefined): JobRecord {
+  return { ...record, spec: { ...record.spec, config: { ...record.spec.config, confidence } } }
+}
+
+/** An accepted job record with dummy content, which the cores never read. It states `--confidence 99`. */
 export function simulatedJob(
   id: string,
   config: Partial<JobRecord['spec']['config']> = {},

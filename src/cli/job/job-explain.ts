@@ -1,3 +1,4 @@
+import { describeCheckingCost } from '../../model/coverage.ts'
 import { STAGING_COST } from '../../model/direct.ts'
 import { findCoordinator, noteRemoteCoordinator } from '../../sdk/client/connect.ts'
 import type { JobCosts } from '../../coordinator/reports/costs.ts'
@@ -75,6 +76,8 @@ function planLines(plan: JobPlan, uploadMs: number): string[] {
       `  limits      at most ${roundedAmount(price.ceiling)} BYC a run, ${roundedAmount(price.budget)} BYC in all` +
         (price.withinBudget ? '' : ': NOT ENOUGH for the typical price, raise --budget')
     )
+  for (const cost of plan.checking ?? [])
+    lines.push(`  checks      ${describeCheckingCost(cost, total => `${roundedAmount(total)} BYC`)}`)
   if (plan.placed) lines.push(`  time        ${totalTimeText(plan, uploadMs)}`)
   if (plan.fundsEnd !== undefined) {
     const { funds, afterChunks, afterMs } = plan.fundsEnd

@@ -2,7 +2,7 @@ import { type Command, Option } from 'commander'
 import { LOCALHOST_MODES, SHARING_MODES } from '../../model/command.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { numberIn, repeatable, integerInRange } from '../options.ts'
-import { byteChips } from '../job/setting-options.ts'
+import { byteChips, settingOption } from '../job/setting-options.ts'
 import type { CommandOptions } from '../output.ts'
 import {
   type JobCount,
@@ -228,6 +228,7 @@ export function withMapOptions(command: Command): Command {
     .option('--checkpoint-every <time>', 'running time between two checkpoints', secondsFrom(0.1))
     .optionsGroup('With --trust open:')
     .option('--test', 'only repeat two commands on this machine, and print the line that gets their results checked')
+    .addOption(settingOption('confidence'))
     .option('--replicas <n>', 'require N matching independent results, regardless of reputation', integerInRange(1, 7))
   return withComparisonOptions(command, MAP_DETERMINISMS)
     .optionsGroup('Output:')

@@ -112,8 +112,7 @@ const REMEDIES: Partial<Record<ReasonCode, string>> = {
   NO_ANSWER: LATER,
   BUSY: 'wait for their tasks to finish, or start another worker',
   DRAINING: 'connect other workers: these are about to stop',
-  TOO_FEW_WORKERS:
-    'start more workers, allow one with "coordinator --trust <peer>", or ask for less with --confidence or --replicas',
+  TOO_FEW_WORKERS: 'start more workers, allow one with "coordinator --trust <peer>", or ask for less with --replicas',
   NOT_TRUSTED: 'allowlist workers with "coordinator --trust <peer>", or submit with --trust open',
   NOT_ESTABLISHED: 'submit with --trust open, so that workers can prove themselves',
   ISOLATION_TOO_WEAK: 'start a worker with the isolation the job asks for (bubblewrap, or a container engine)',

@@ -1,11 +1,12 @@
 import { askedPrice, priceCeiling } from '../billing/prices.ts'
 import { priceTooHigh } from '../../market/auction.ts'
 import { formatByc, parseByc } from '../../model/bytechip.ts'
+import type { CheckingCost } from '../../model/coverage.ts'
 import type { JobError } from '../../model/job.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
 import { runsHere } from '../verification/local-checks.ts'
-import { executionsOf, isAdaptive } from '../verification/policy.ts'
-import { auditRate } from '../../verification/worker-reputation.ts'
+import { executionsOf, isAdaptive, mayCollude, samplesResults } from '../verification/policy.ts'
+import { auditRate, BASE_CONFIDENCE, policyOf } from '../../verification/worker-reputation.ts'
 import type { ChunkCount } from '../io/partition.ts'
 import { reportedObstacles } from '../reported-obstacles.ts'
 import {
@@ -96,6 +97,8 @@ export interface JobPlan {
   readonly browserTabs?: TabSupport
   /** runs per accepted chunk, including verification */
   readonly executions: Band<number>
+  /** typical costs with every result checked and with sampling; absent where `--confidence` makes no difference */
+  readonly checking?: readonly CheckingCost[] | undefined
   /** for an app with `checker_config`: what its checker does */
   readonly checker?: string | undefined
   readonly price: {
@@ -150,6 +153,14 @@ export function planOf(state: CoordinatorState, job: Job, chunks: ChunkCount, no
   const executions =
     isLocal && able.length === 0 ? { low: 1, typical: 1, high: 1 } : executionBand(turn, job, able, chunks.count)
   const price = priceBand(job, matching, chunks.count, executions, ceiling, isLocal)
+  const stated = job.record.spec.config.confidence
+  const costWith = (confidence: number | undefined): CheckingCost => {
+    const variant = withConfidence(job, confidence)
+    const runs = executionBand(turn, variant, able, chunks.count)
+    const { total } = priceBand(variant, matching, chunks.count, runs, ceiling, isLocal)
+    return { confidence, isChosen: confidence === stated, executions: runs.typical, price: total.typical }
+  }
+  const hasChoice = isAdaptive(job) && able.some(({ peer }) => mayCollude(turn, job, peer))
   const hasTime = waiting === undefined && source !== 'unknown'
   const eta = hasTime ? plannedTime(state, job, able, chunks, executions, now) : undefined
   return {
@@ -160,6 +171,7 @@ export function planOf(state: CoordinatorState, job: Job, chunks: ChunkCount, no
     sharedAddress: sharedAddressAmong(able),
     browserTabs: tabSupportOf(state, job, now),
     executions,
+    checking: hasChoice ? [costWith(undefined), costWith(stated ?? BASE_CONFIDENCE)] : undefined,
     checker: describeChecker(job.record.spec.app.manifest),
     price,
     ...(eta && { eta }),
@@ -170,6 +182,12 @@ export function planOf(state: CoordinatorState, job: Job, chunks: ChunkCount, no
       .map(({ worker, why }) => ({ worker: worker.peer, reasons: why })),
     ...(waiting === undefined ? {} : { missing: explainPlacementFailure(job, waiting, evaluated) })
   }
+}
+
+function withConfidence(job: Job, confidence: number | undefined): Job {
+  const { spec } = job.record
+  const record = { ...job.record, spec: { ...spec, config: { ...spec.config, confidence } } }
+  return { ...job, record, policy: policyOf(confidence) }
 }
 
 function fundsEnd(funds: bigint, cost: bigint, chunks: number, eta?: PlannedTime): Pick<JobPlan, 'fundsEnd'> {
@@ -218,7 +236,7 @@ function planned(turn: Turn, job: Job, worker: WorkerView, price: bigint, value:
 
 /**
  * Mean runs per accepted chunk. An unproven worker's chunks are replicated, and each replica earns its worker a pass.
- * The rest are audited at the rate of a newly proven worker.
+ * The rest run twice, or are audited at the rate of a newly proven worker.
  */
 function executionBand(turn: Turn, job: Job, workers: readonly WorkerView[], count: number): Band<number> {
   const { state, now } = turn
@@ -236,7 +254,7 @@ function executionBand(turn: Turn, job: Job, workers: readonly WorkerView[], cou
       workerChunks,
       Math.max(0, establishedAfter - passesFor(state, job, worker.peer, now)) / voters
     )
-    const proven = 1 + auditRate(establishedAfter, job.policy)
+    const proven = samplesResults(job) ? 1 + auditRate(establishedAfter, job.policy) : 2
     return { share, runs: (probation * voters + (workerChunks - probation) * proven) / workerChunks }
   })
   const expected = shares.reduce((sum, { share, runs }) => sum + share * runs, 0)

@@ -14,6 +14,7 @@ import { channelOf, postedTo } from '../billing/receipts.ts'
 import { isTrusted } from '../verification/trust.ts'
 import type { Job, JobRecord } from '../job-state.ts'
 import type { CoordinatorState, Incident } from '../state.ts'
+import { sampledConfidenceOf } from '../verification/policy.ts'
 import { achievedConfidence, verificationWarnings } from '../verification/pipeline/summary.ts'
 import { leaseCounts } from './machine-load.ts'
 import { timeLeft } from './time-left.ts'
@@ -72,7 +73,7 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
     priority: record.spec.config.priority ?? 0,
     ...(record.spec.config.replicas === undefined ? {} : { replicas: record.spec.config.replicas }),
     verification: {
-      confidence: record.spec.config.confidence,
+      confidence: sampledConfidenceOf(record.spec),
       trust: record.spec.config.trust,
       checks: { ...record.checks },
       ...(achieved === undefined ? {} : { achieved }),

@@ -11,7 +11,7 @@ import {
 import type { JobSpec } from '../../model/job.ts'
 import type { ReuseObstacle } from '../../model/reuse.ts'
 import { CERTAIN } from '../../verification/credibility.ts'
-import { hostName, isPenalizedFor } from '../../verification/worker-reputation.ts'
+import { hostName, isPenalizedFor, policyOf } from '../../verification/worker-reputation.ts'
 import { attemptsIn, hostOf } from '../attempt.ts'
 import type { ReusedResult } from '../events.ts'
 import type { Chunk, Job, JobRecord, OriginalRun, ResultOrigin } from '../job-state.ts'
@@ -20,7 +20,7 @@ import { appSeedOf } from '../scheduling/chunk-seed.ts'
 import { specOfApp, specOfRevision, taskHashOf, taskOf } from '../scheduling/task.ts'
 import type { CoordinatorState } from '../state.ts'
 import { hasUnverifiableResults } from '../verification/pipeline/summary.ts'
-import { fixedReplicas, hasSampledChecker } from '../verification/policy.ts'
+import { comparesEveryResult, fixedReplicas, hasSampledChecker } from '../verification/policy.ts'
 import { accuserIn, isDistrusted, isStruck, passesFor, reputationOf } from '../verification/trust.ts'
 import { pick } from '../../util/pick.ts'
 import { ignoresPosition } from '../../model/chunk-position.ts'
@@ -102,8 +102,10 @@ export class ReuseRules {
     const replicas = fixedReplicas(this.#job)
     if (replicas !== undefined && !hasSampledChecker(this.#job))
       return new Set(runs.map(hostOf)).size >= replicas || (comparesStrictly && (before.replicas ?? 0) >= replicas)
-    if (isTrusted || risk <= this.#job.policy.epsilon * CERTAIN) return true
-    return before.replicas === undefined && before.confidence >= asked.confidence
+    if (isTrusted) return true
+    if (comparesEveryResult(this.#job) && new Set(runs.map(hostOf)).size < 2) return false
+    if (risk <= this.#job.policy.epsilon * CERTAIN) return true
+    return before.replicas === undefined && policyOf(before.confidence).epsilon <= this.#job.policy.epsilon
   }
 }
 

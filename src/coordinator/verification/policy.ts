@@ -3,8 +3,9 @@ import type { CoordinatorState, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { comparesByClass } from './comparability.ts'
 import { TRUSTED_AUDIT_RATE } from '../../verification/audit-draw.ts'
-import { auditRate } from '../../verification/worker-reputation.ts'
+import { auditRate, BASE_CONFIDENCE } from '../../verification/worker-reputation.ts'
 import { isProven, isTrusted, passesFor, reputationLevelOf } from './trust.ts'
+import type { JobSpec } from '../../model/job.ts'
 import { isSampled } from '../../model/checker-config.ts'
 
 /**
@@ -12,18 +13,20 @@ import { isSampled } from '../../model/checker-config.ts'
  *
  * - `trusted`: one result decides the chunk.
  * - `fixed`: a fixed number of replicas, or the app's checker, decides regardless of reputation.
+ * - `compared`: every chunk also runs on one other host.
  * - `audited`: chunks run once, and a random sample of each batch runs again.
- * - `probation`: every chunk also runs on other hosts.
+ * - `probation`: every chunk also runs on other hosts, until they are credible together.
  *
  * Under a sampled checker, a check takes the place of the further run in the last two.
  */
-export type VerificationPolicy = 'trusted' | 'fixed' | 'audited' | 'probation'
+export type VerificationPolicy = 'trusted' | 'fixed' | 'compared' | 'audited' | 'probation'
 
 /** Not cached: a verified result or a strike can change the policy in the middle of a job. */
 export function verificationPolicy(state: CoordinatorState, job: Job, worker: string, now: number): VerificationPolicy {
   if (decidesAlone(state, job, worker, now)) return 'trusted'
   if (!usesReputation(job)) return 'fixed'
-  return isProven(state, job, worker, now) ? 'audited' : 'probation'
+  if (!isProven(state, job, worker, now)) return 'probation'
+  return samplesResults(job) ? 'audited' : 'compared'
 }
 
 /**
@@ -52,7 +55,24 @@ export function hasSampledChecker({ record }: Job): boolean {
   return isSampled(record.spec.app.manifest)
 }
 
-/** True when results of proven workers are accepted by sample, and so must be reviewed if one of them is caught. */
+/** The confidence that sampling aims at, percent. Undefined unless the job or its app's checker asks for sampling. */
+export function sampledConfidenceOf({ app, config }: JobSpec): number | undefined {
+  if (isSampled(app.manifest)) return config.confidence ?? BASE_CONFIDENCE
+  if (app.manifest.determinism === 'self-checked' || config.replicas !== undefined) return undefined
+  return config.confidence
+}
+
+/** True when a proven worker's result can be accepted although nothing has checked it. */
+export function samplesResults({ record }: Job): boolean {
+  return sampledConfidenceOf(record.spec) !== undefined
+}
+
+/** True when no untrusted result is accepted until another host has given it too, whatever its worker's reputation. */
+export function comparesEveryResult(job: Job): boolean {
+  return isAdaptive(job) && !samplesResults(job)
+}
+
+/** True when reputation counts towards accepting results, so that they must be reviewed if a worker is caught. */
 export function usesReputation(job: Job): boolean {
   return isAdaptive(job) || hasSampledChecker(job)
 }
@@ -92,6 +112,7 @@ export function executionsOf(state: CoordinatorState, job: Job, worker: string, 
     case 'trusted':
       return 1 + TRUSTED_AUDIT_RATE
     case 'established':
+      if (comparesEveryResult(job)) return plannedReplicas(job)
       return fixedReplicas(job) ?? 1 + auditRate(passesFor(state, job, worker, now), job.policy)
     default:
       return plannedReplicas(job)

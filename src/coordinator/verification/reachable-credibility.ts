@@ -3,7 +3,7 @@ import type { CoordinatorState, WorkerView } from '../state.ts'
 import { independentAmong, onePerNetwork } from './collusion/hosts.ts'
 import { byNumericClass, comparesByClass } from './comparability.ts'
 import { canRunReference } from './local-checks.ts'
-import { decidesAlone } from './policy.ts'
+import { comparesEveryResult, decidesAlone } from './policy.ts'
 import { mostCredible } from '../../verification/credibility.ts'
 import { badChance } from '../../verification/worker-reputation.ts'
 import { isProven, passesFor } from './trust.ts'
@@ -32,8 +32,8 @@ export function reachableCredibilityIn(
   workers: readonly WorkerView[],
   now: number
 ): number {
-  // no other host could audit a proven worker that is alone in its class
-  const isAlone = comparesByClass(job) && independentAmong(workers) < 2
+  // no other host could check a proven worker that is alone in its class
+  const isAlone = (comparesByClass(job) || comparesEveryResult(job)) && independentAmong(workers) < 2
   const isEnough = ({ peer }: WorkerView): boolean => (isAlone ? decidesAlone : isProven)(state, job, peer, now)
   if (workers.length > 0 && (canRunReference(state, job, numericClass) || workers.some(isEnough))) return 1
   const votes = onePerNetwork(workers).map(worker => ({

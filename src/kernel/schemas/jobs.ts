@@ -196,7 +196,7 @@ const spec = object({
     memoryMiB: optional(number),
     retries: number,
     replicas: optional(number),
-    confidence: number,
+    confidence: optional(number),
     ...comparisonSettings,
     distrust: optional(list(text)),
     trust: oneOf('open', 'verified', 'private', 'local'),

@@ -113,6 +113,23 @@ describe('a plan', () => {
     expect(plan(network, { replicas: 3 }).executions.typical).toBe(3)
   })
 
+  it('gives the cost of checking every result and of sampling', () => {
+    const network = networkOf({ w1: { taskMs: 100 }, w2: { taskMs: 100 }, w3: { taskMs: 100 } })
+    const byDefault = plan(network, { replicas: undefined, confidence: undefined } as never, 3000)
+    const sampled = plan(network, { replicas: undefined, confidence: 99 } as never, 3000)
+    const costOf = ({ executions, price }: typeof sampled) => ({
+      executions: executions.typical,
+      price: price.total.typical
+    })
+    expect(byDefault.executions.typical).toBeCloseTo(2, 1)
+    expect(byDefault.checking).toEqual([
+      { isChosen: true, ...costOf(byDefault) },
+      { isChosen: false, confidence: 99, ...costOf(sampled) }
+    ])
+    expect(sampled.checking?.map(({ isChosen }) => isChosen)).toEqual([false, true])
+    expect(plan(network, { replicas: 3 }).checking).toBeUndefined()
+  })
+
   it('reports the unmet requirement, the best offer and a remedy if no worker matches', () => {
     const network = networkOf({ w1: { taskMs: 100 }, w2: { taskMs: 100 } })
     const { placed, missing, eta } = plan(network, { replicas: 1 }, 10, {

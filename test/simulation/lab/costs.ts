@@ -1,5 +1,5 @@
 import type { JobRecord } from '../../../src/coordinator/job-state.ts'
-import { proveAll, simulatedJob } from '../jobs.ts'
+import { proveAll, simulatedJob, withConfidence } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import type { Manifest } from '../../../src/model/block.ts'
 
@@ -23,14 +23,22 @@ export function labNetwork(
   return network
 }
 
-/** A job with default verification, whose timeout leaves room for slow machines. */
+/** A job with `--confidence 99`, whose timeout leaves room for slow machines. */
 export function labJob(id: string, taskMs: number, manifest: Partial<Manifest> = {}): JobRecord {
   const config = { replicas: undefined, taskTimeout: Math.max(600, (4 * taskMs) / 1000), estimate: taskMs / 1000 }
   return { ...simulatedJob(id, config, LAB_FUNDS / 100n, manifest), seed: id }
 }
 
-function runsPerChunk(network: SimulatedNetwork, taskMs: number, chunks: number, seed: number): number {
-  network.submit({ ...labJob(JOB, taskMs), seed: String(seed) }, chunks)
+export interface CostedJob {
+  readonly seed: number
+  readonly taskMs: number
+  readonly chunks: number
+  /** undefined for the default, which checks every result */
+  readonly confidence: number | undefined
+}
+
+function runsPerChunk(network: SimulatedNetwork, { seed, taskMs, chunks, confidence }: CostedJob): number {
+  network.submit({ ...withConfidence(labJob(JOB, taskMs), confidence), seed: String(seed) }, chunks)
   network.run(chunks * taskMs)
   const record = network.coordinator.jobs.get(JOB)?.record
   if (record?.state !== 'COMPLETED') throw new Error(`the job is ${record?.state}: ${record?.reason?.text}`)
@@ -38,15 +46,17 @@ function runsPerChunk(network: SimulatedNetwork, taskMs: number, chunks: number,
 }
 
 /** Ten proven volunteers with one slot each. */
-export function costAmongProven(seed: number, taskMs: number, chunks: number): number {
+export function costAmongProven(job: CostedJob): number {
+  const { seed, taskMs } = job
   const network = labNetwork(seed, taskMs)
   for (let i = 0; i < 10; i++) network.addWorker(`v${i}`, { taskMs, slots: 1, isLender: true, network: `host ${i}` })
   proveAll(network)
-  return runsPerChunk(network, taskMs, chunks, seed)
+  return runsPerChunk(network, job)
 }
 
 /** Thirty volunteers, of whom each is replaced by a newcomer when it leaves. */
-export function costWithNewcomers(seed: number, taskMs: number, chunks: number): number {
+export function costWithNewcomers(job: CostedJob): number {
+  const { seed, taskMs } = job
   const network = labNetwork(seed, taskMs)
   let arrivals = 0
   const arrive = (): void => {
@@ -60,5 +70,5 @@ export function costWithNewcomers(seed: number, taskMs: number, chunks: number):
     })
   }
   for (let i = 0; i < 30; i++) arrive()
-  return runsPerChunk(network, taskMs, chunks, seed)
+  return runsPerChunk(network, job)
 }

@@ -13,20 +13,28 @@ const { values, positionals } = parseArgs({
     slots: { type: 'string', default: '1' },
     minutes: { type: 'string', default: '60' },
     cheaters: { type: 'string', default: '0.05' },
+    faulty: { type: 'string', default: '0' },
+    /** percent; without it, every result is checked */
+    confidence: { type: 'string' },
     first: { type: 'boolean', default: false }
   }
 })
 const seed = Number(values.seed)
+const confidence = values.confidence === undefined ? undefined : Number(values.confidence)
 const parts = positionals.length === 0 ? ['costs', 'month'] : positionals
 const percent = (share: number): string => `${(100 * share).toFixed(1)} %`
 
 if (parts.includes('costs')) {
   console.log('runs per chunk among ten proven volunteers, 3,000 chunks')
   for (const seconds of [5, 20, 60, 600, 7200])
-    console.log(`  tasks of ${seconds} s: ${costAmongProven(seed, seconds * 1000, 3000).toFixed(3)}`)
+    console.log(
+      `  tasks of ${seconds} s: ${costAmongProven({ seed, taskMs: seconds * 1000, chunks: 3000, confidence }).toFixed(3)}`
+    )
   console.log('runs per chunk among thirty volunteers who come and go, 9,000 chunks')
   for (const seconds of [60, 7200])
-    console.log(`  tasks of ${seconds} s: ${costWithNewcomers(seed, seconds * 1000, 9000).toFixed(3)}`)
+    console.log(
+      `  tasks of ${seconds} s: ${costWithNewcomers({ seed, taskMs: seconds * 1000, chunks: 9000, confidence }).toFixed(3)}`
+    )
 }
 if (parts.includes('month')) {
   const report = simulateLab({
@@ -36,12 +44,16 @@ if (parts.includes('month')) {
     slots: Number(values.slots),
     taskMs: Number(values.minutes) * 60_000,
     cheaters: Number(values.cheaters),
+    faulty: Number(values.faulty),
+    confidence,
     isFirstMonth: values.first
   })
   console.log(`${values.days} days, ${report.arrivals} volunteers in all, ${report.chunks} chunks from honest ones`)
   console.log(`  yield: ${percent(report.yield)}`)
   for (const [cause, share] of report.lost) console.log(`  lost, ${cause}: ${percent(share)}`)
   console.log(`  finished honest work that stays unpaid: ${percent(report.unpaid)}`)
-  console.log(`  wrong results: ${report.wrong} accepted, and ${report.revoked} more accepted but revoked`)
+  console.log(
+    `  wrong results: ${report.wrongRuns} computed, ${report.wrong} accepted, and ${report.revoked} more accepted but revoked`
+  )
   console.log(`  honest volunteers banned: ${report.honestBanned}`)
 }

@@ -6,6 +6,7 @@ import { isBanned, newWorkerReputation } from '../../../src/verification/worker-
 import type { Attempt } from '../../../src/coordinator/attempt.ts'
 import type { Write } from '../../../src/model/services.ts'
 import type { SimulatedNetwork, SimulatedRun } from '../network.ts'
+import { withConfidence } from '../jobs.ts'
 import { SeededRandom } from '../random.ts'
 import { fileOf } from '../simulated-worker.ts'
 import { labJob, labNetwork, tasksBeforeLeaving } from './costs.ts'
@@ -33,6 +34,10 @@ export interface Lab {
   readonly taskMs: number
   /** the share of volunteers who forge one result in ten once they are proven */
   readonly cheaters: number
+  /** the share of volunteers whose machines break at some time, each in its own way, and then fail some or all tasks */
+  readonly faulty?: number
+  /** percent; undefined for the default, which checks every result */
+  readonly confidence?: number | undefined
   /** all volunteers are new on the first day; otherwise they have been coming and going for long */
   readonly isFirstMonth: boolean
 }
@@ -51,6 +56,8 @@ export interface LabReport {
   /** wrong results that were accepted, and revoked later */
   readonly revoked: number
   readonly honestBanned: number
+  /** runs of any volunteer that gave a wrong result */
+  readonly wrongRuns: number
 }
 
 export function simulateLab(lab: Lab): LabReport {
@@ -96,6 +103,7 @@ export function simulateLab(lab: Lab): LabReport {
     unpaid: unpaidMs / finishedMs,
     wrong: wrong.length,
     revoked: [...history.onceWrong].filter(chunk => !wrong.includes(chunk)).length,
+    wrongRuns: runs.filter(({ id, result }) => result?.ok === true && result.value !== rightValue(id.chunk)).length,
     honestBanned: [...network.coordinator.reputations.values()].filter(
       reputation => reputation.peer.startsWith('honest') && isBanned(reputation, network.now, reputation.struckBy?.user)
     ).length
@@ -157,6 +165,13 @@ function presentStay(random: SeededRandom): Stay {
   return { tasks, done: Math.floor(random.fraction() * tasks) }
 }
 
+const FAULT_RATES = [0.01, 0.1, 1]
+
+function faultOf(random: SeededRandom, tasks: number): { readonly afterTasks: number; readonly rate: number } {
+  const rate = FAULT_RATES[Math.floor(random.fraction() * FAULT_RATES.length)] as number
+  return { afterTasks: Math.floor(random.fraction() * tasks), rate }
+}
+
 class Volunteers {
   arrivals = 0
   /** slot time that honest volunteers have offered within the month */
@@ -175,10 +190,17 @@ class Volunteers {
 
   /** A volunteer begins at some time of the next day, and is replaced when it leaves. */
   arrive({ tasks, done }: Stay = { tasks: tasksBeforeLeaving(this.arrivals), done: 0 }): void {
-    const [network, random, { slots, cheaters }] = [this.#network, this.#random, this.#lab]
+    const [network, random, { slots, cheaters, faulty = 0 }] = [this.#network, this.#random, this.#lab]
     const arrival = this.arrivals++
     const isCheater = random.fraction() < cheaters
-    const name = `${isCheater ? 'cheater' : 'honest'}${arrival}`
+    const fault = faulty > 0 && random.fraction() < faulty ? faultOf(random, tasks) : undefined
+    let name = `honest${arrival}`
+    if (isCheater) name = `cheater${arrival}`
+    if (fault !== undefined) name = `faulty${arrival}`
+    const errorRate = (ran: number): number => {
+      if (fault !== undefined && ran >= fault.afterTasks) return fault.rate
+      return isCheater && ran >= 20 ? 0.1 : HARDWARE_ERROR
+    }
     const taskMs = this.#lab.taskMs * (SLOWDOWNS[arrival % SLOWDOWNS.length] as number)
     const hoursMs = Math.round((4 + 6 * random.fraction()) * HOUR)
     let leftMs = (tasks - done) * taskMs
@@ -188,7 +210,7 @@ class Volunteers {
       // a different length every day, so that tasks are cut at any point
       const ms = Math.min(leftMs, Math.round(hoursMs * (0.8 + 0.4 * random.fraction())))
       leftMs -= ms
-      if (!isCheater) this.donatedMs += slots * Math.max(0, Math.min(ms, this.#endsAt - network.now))
+      if (name.startsWith('honest')) this.donatedMs += slots * Math.max(0, Math.min(ms, this.#endsAt - network.now))
       network.schedule(network.now + ms, () => {
         if (leftMs === 0) {
           network.kill(name)
@@ -206,7 +228,7 @@ class Volunteers {
         cores: slots,
         isLender: true,
         network: `host ${arrival}`,
-        lies: ({ ran }) => random.fraction() < (isCheater && done + ran >= 20 ? 0.1 : HARDWARE_ERROR)
+        lies: ({ ran }) => random.fraction() < errorRate(done + ran)
       })
       lend()
     })
@@ -214,7 +236,7 @@ class Volunteers {
 }
 
 /** Keeps half a day of work waiting. Returns the ids of the jobs, to which it goes on adding. */
-function submitJobs(network: SimulatedNetwork, { volunteers, slots, taskMs }: Lab): readonly string[] {
+function submitJobs(network: SimulatedNetwork, { volunteers, slots, taskMs, confidence }: Lab): readonly string[] {
   const chunksPerDay = (volunteers * slots * 6 * HOUR) / taskMs
   const ids: string[] = []
   const review = (): void => {
@@ -225,7 +247,7 @@ function submitJobs(network: SimulatedNetwork, { volunteers, slots, taskMs }: La
     if (waiting < chunksPerDay / 2) {
       const id = `j-${String(ids.length).padStart(16, '0')}`
       const name = APPS[ids.length % APPS.length] as string
-      const job = labJob(id, taskMs, { name })
+      const job = withConfidence(labJob(id, taskMs, { name }), confidence)
       network.submit({ ...job, createdAt: network.now, startedAt: network.now }, Math.ceil(JOB_DAYS * chunksPerDay))
       ids.push(id)
     }

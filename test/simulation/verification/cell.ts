@@ -1,7 +1,7 @@
 import type { JobRecord } from '../../../src/coordinator/job-state.ts'
 import { UNITS_PER_BYC } from '../../../src/model/bytechip.ts'
 import { isBanned, newWorkerReputation } from '../../../src/verification/worker-reputation.ts'
-import { proveAll, simulatedJob } from '../jobs.ts'
+import { proveAll, simulatedJob, withConfidence } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import { SeededRandom } from '../random.ts'
 import type { SimulatedTask, WorkerBehaviour } from '../simulated-worker.ts'
@@ -48,6 +48,8 @@ export interface Cell {
   readonly isShort?: boolean
   /** the length of a real task, on lenders with one slot each; default: a tenth of a second */
   readonly longTaskMs?: number
+  /** the job does not state `--confidence 99`, so every result is checked */
+  readonly checksAll?: boolean
   /** the app has a sampled checker, which with `plausibility` gives no strikes */
   readonly checker?: 'sampled' | 'plausibility' | undefined
 }
@@ -137,6 +139,7 @@ export function runCell(cell: Cell, seed: number): Outcome {
     let job = simulatedJob(id, { replicas: undefined, taskTimeout: 600 }, budget, manifest)
     if (isExpensive) job = expensiveJob(id, cores, manifest)
     if (longTaskMs !== undefined) job = labJob(id, longTaskMs, manifest)
+    if (cell.checksAll === true) job = withConfidence(job, undefined)
     job = { ...job, seed: `${seed} ${id}` }
     submittedAt = network.now
     if (isShort) {

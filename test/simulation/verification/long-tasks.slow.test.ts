@@ -12,7 +12,7 @@ describe.each([60_000, 7_200_000])('tasks of %i ms, with three attackers among t
 
 it('gives a lab results from volunteers who come, sleep and go, and pays them', () => {
   const lab = { seed: 1, days: 4, volunteers: 24, slots: 1, taskMs: 3_600_000, cheaters: 0, isFirstMonth: false }
-  const report = simulateLab(lab)
+  const report = simulateLab({ ...lab, confidence: 99 })
   expect(report).toMatchObject({ wrong: 0, honestBanned: 0 })
   expect(report.yield).toBeGreaterThan(0.5)
   expect(report.unpaid).toBeLessThan(0.01)

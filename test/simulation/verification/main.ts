@@ -8,6 +8,8 @@ const { values } = parseArgs({
   options: {
     /** the highest tolerated share of attackers in two pools, one of them with noise; the seed chooses which */
     quick: { type: 'boolean', default: false },
+    /** jobs state `--confidence 99`, and sample; otherwise they check every result */
+    sampled: { type: 'boolean', default: false },
     runs: { type: 'string', default: '1' },
     seed: { type: 'string', default: '1' },
     workers: { type: 'string' },
@@ -30,6 +32,7 @@ const pools = (values.workers ?? (isExpensive ? '10,20' : values.quick ? '4,10' 
 const shares = (values.share ?? (values.quick || isExpensive ? '0.3' : '0.1,0.2,0.3,0.4')).split(',').map(Number)
 const checker = (['sampled', 'plausibility'] as const).find(kind => kind === values.checker)
 if (checker !== values.checker) throw new Error('--checker is sampled or plausibility')
+const checksAll = !values.sampled && checker === undefined
 const attacks = ATTACKS.filter(name => values.attack === undefined || name === values.attack)
 const seeds = Array.from({ length: Number(values.runs) }, (_, i) => Number(values.seed) + i)
 const chunksEach = Number(values.chunks ?? (isExpensive ? 10 : 100))
@@ -41,7 +44,7 @@ const lengths = isExpensive ? [0] : values.seconds.split(',').map(seconds => 100
 
 function withLengths(cell: Cell, index: number): readonly Cell[] {
   const chosen = values.quick ? [lengths[(index + Number(values.seed)) % lengths.length] ?? 0] : lengths
-  return chosen.map(longTaskMs => ({ ...cell, checker, ...(longTaskMs === 0 ? {} : { longTaskMs }) }))
+  return chosen.map(longTaskMs => ({ ...cell, checker, checksAll, ...(longTaskMs === 0 ? {} : { longTaskMs }) }))
 }
 
 const noisyPool = pools[Number(values.seed) % pools.length]
@@ -59,7 +62,7 @@ const cells = cellsOf({
   .flatMap(withLengths)
 const startedAt = performance.now()
 console.log(
-  'production policy, confidence 99 %; an honest machine gets one chunk in 10,000 wrong; ' +
+  `${checksAll ? 'every result checked' : 'confidence 99 %'}; an honest machine gets one chunk in 10,000 wrong; ` +
     `attackers come back under new names; seeds ${seeds.join(' ')}`
 )
 const SHORT_JOBS_PER_SEED = Number(values['short-jobs'])

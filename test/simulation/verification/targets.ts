@@ -46,16 +46,23 @@ const TARGETS: readonly Target[] = [
   },
   {
     name: `executions per chunk, honest, over ${HONEST_CHUNKS} chunks each: at most 1.20`,
-    of: cell => cell.share === 0 && !cell.proven && cell.chunksEach >= HONEST_CHUNKS,
+    of: cell => cell.checksAll !== true && cell.share === 0 && !cell.proven && cell.chunksEach >= HONEST_CHUNKS,
     figure: executions,
     max: 1.2,
     show: times
   },
   {
     name: 'executions per chunk once all are proven: at most 1.10',
-    of: ({ proven }) => proven,
+    of: ({ proven, checksAll }) => proven && checksAll !== true,
     figure: executions,
     max: 1.1,
+    show: times
+  },
+  {
+    name: `executions per chunk, honest, every result checked, over ${HONEST_CHUNKS} chunks each: at most 2.10`,
+    of: cell => cell.checksAll === true && cell.share === 0 && (cell.proven || cell.chunksEach >= HONEST_CHUNKS),
+    figure: executions,
+    max: 2.1,
     show: times
   },
   {
@@ -105,7 +112,7 @@ function aggregateSeeds(runs: readonly Run[]): readonly Run[] {
 
 /** Judged for each attack, so that those which never succeed do not hide the others. */
 function judgeStatedBound(runs: readonly Run[]): readonly Verdict[] {
-  const short = runs.filter(({ cell }) => cell.isShort)
+  const short = runs.filter(({ cell }) => cell.isShort === true && cell.checksAll !== true)
   const rows = [...new Set(short.map(({ cell }) => cell.attack))].map(attack => {
     const jobs = short.filter(({ cell }) => cell.attack === attack)
     return { attack, jobs: jobs.length, broken: jobs.filter(({ outcome }) => outcome.wrong > outcome.maxWrong).length }

@@ -113,7 +113,7 @@ function planJob(world: World, plan: PlannedJob, index: number): void {
       jobTimeout: plan.jobTimeoutS,
       allowPartial: plan.allowPartial,
       estimate: plan.estimateS,
-      ...(plan.confidence === undefined ? {} : { confidence: plan.confidence })
+      confidence: plan.confidence
     },
     plan.budget,
     {

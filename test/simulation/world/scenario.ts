@@ -214,10 +214,11 @@ function withResultChecker(job: PlannedJob, runsReference: boolean): PlannedJob 
 
 /**
  * Lowers the confidence of half the adaptive jobs, so that workers are proven early and audit batches also meet
- * faults. Derived from existing draws.
+ * faults. Half of the others sample at 99 %, and the rest check every result. Derived from existing draws.
  */
 function withBatches(job: PlannedJob): PlannedJob {
   const isPlain = job.replicas === undefined && job.app.judged === undefined
   const soon = job.checkerConfig !== undefined || (isPlain && (job.at + job.chunks + job.app.taskMs) % 2 === 0)
-  return soon ? { ...job, confidence: job.chunks % 2 === 0 ? 80 : 90 } : job
+  if (soon) return { ...job, confidence: job.chunks % 2 === 0 ? 80 : 90 }
+  return job.chunks % 2 === 0 ? { ...job, confidence: 99 } : job
 }

@@ -267,7 +267,7 @@ export class ChunkJobs<C extends FilledCommand> {
       taskTimeout: CHUNK_TIMEOUT_S,
       priority: request.priority,
       budget: request.budget,
-      ...(comparesResults(request) ? pick(request, [...COMPARISON_SETTINGS, 'replicas']) : {}),
+      ...(comparesResults(request) ? pick(request, [...COMPARISON_SETTINGS, 'replicas', 'confidence']) : {}),
       distrust: request.distrust,
       parallel: request.jobs
     }

@@ -1,6 +1,6 @@
 import { type Reason, reason } from '../../../model/reasons.ts'
 import { attemptIsLive } from '../../../model/states.ts'
-import { isAdaptive } from '../policy.ts'
+import { decidesAlone, isAdaptive, samplesResults } from '../policy.ts'
 import type { WeighedVote } from '../../../verification/credibility.ts'
 import { BAD_SHARE, MAX_REPLICAS, UNPROVEN_SHARE } from '../../../verification/worker-reputation.ts'
 import {
@@ -259,7 +259,9 @@ export function spansRecentOutage({ responsiveSince }: CoordinatorState, chunk: 
 
 /** Expected replicas of an unproven worker's chunk, given this pool. */
 export function votersAmong(state: CoordinatorState, job: Job, workers: readonly WorkerView[], now: number): number {
-  if (workers.some(({ peer }) => isProven(state, job, peer, now))) return 2
+  // a proven host's check is enough only if it risks an audit
+  const checksAlone = samplesResults(job) ? isProven : decidesAlone
+  if (workers.some(({ peer }) => checksAlone(state, job, peer, now))) return 2
   const hosts = independentAmong(workers)
   const usual = 2 + minChecksForUnproven(job, hosts)
   const begun = (hosts * job.policy.establishedAfter) / usual

@@ -2,7 +2,7 @@ import { CHECKER_EXIT, resultCheckerOf } from '../../../model/block.ts'
 import type { ReasonCode } from '../../../model/reasons.ts'
 import { attemptIsLive } from '../../../model/states.ts'
 import { canRunReference, mayRunReference } from '../local-checks.ts'
-import { fixedReplicas, isAdaptive, hasSampledChecker } from '../policy.ts'
+import { comparesEveryResult, fixedReplicas, isAdaptive, hasSampledChecker } from '../policy.ts'
 import {
   decideByMajority,
   decideByQuorum,
@@ -277,7 +277,7 @@ function seekCredibility(state: CoordinatorState, job: Job, chunk: Chunk, missin
     return { kind: 'recall', attempts: overtaken }
   if (revealed.length === 0 || !needsAnotherRun(chunk, missing)) return { kind: 'ask-for-reveals' }
   if (attemptsWanted(chunk) > 0) return { kind: 'wait', for: 'run' }
-  // the second run of an unproven worker's chunk is a volunteer's
+  // the second run of a chunk is a volunteer's
   if (chunk.quorum === 1 && revealed.length === 1 && chunk.audit === undefined && !chunk.disputed)
     return { kind: 'run-again' }
   const isAtRunLimit = chunk.quorum >= maxRunsOf(state, job, chunk)
@@ -290,9 +290,7 @@ function seekCredibility(state: CoordinatorState, job: Job, chunk: Chunk, missin
   return {
     kind: 'fail',
     code: 'NO_AGREEMENT',
-    text:
-      `${chunk.quorum} workers ran it, and no result is credible enough: ` +
-      'ask for less with --confidence, or trust a worker'
+    text: `${chunk.quorum} workers ran it, and no result is credible enough: add workers, or trust one`
   }
 }
 
@@ -356,11 +354,11 @@ function acceptValue(state: CoordinatorState, job: Job, chunk: Chunk, value: str
   return { kind: 'accept', value, risk, wrong, comparisons, disagreements }
 }
 
-/** An audit normally gives this check, but a job with one replica has none. */
+/** One result can be enough for the votes: in a job with one replica, or if its worker far outweighs another. */
 function lacksRequestedCheck(job: Job, chunk: Chunk, value: string): boolean {
   const [only, other] = revealedAttempts(chunk).filter(attempt => countedValue(attempt) === value)
   if (only === undefined || other !== undefined || isAuthoritative(only) || checksEachResult(job)) return false
-  return mustBeChecked(job, chunk, only.result.files)
+  return comparesEveryResult(job) || mustBeChecked(job, chunk, only.result.files)
 }
 
 function seekRequestedCheck(state: CoordinatorState, job: Job, chunk: Chunk): Plan {

@@ -14,7 +14,7 @@ import {
 } from '../../attempt.ts'
 import { recallSuperseded, findAttempt, releaseAttemptSlot, notifyAccepted } from '../../scheduling/attempts.ts'
 import { comparesBytes } from '../comparability.ts'
-import { isAdaptive, usesReputation } from '../policy.ts'
+import { isAdaptive, samplesResults } from '../policy.ts'
 import { reputationLevelOf } from '../trust.ts'
 import { type Chunk, type AttemptContext, idOf, isStored, type Job } from '../../job-state.ts'
 import type { Turn } from '../../turn.ts'
@@ -123,7 +123,7 @@ export function reviewHeldCommitments(turn: Turn, job: Job, chunk: Chunk): void 
 /** True for an established worker's result that no other run is meant to check. */
 function joinsBatch(turn: Turn, { job, chunk, attempt }: AttemptContext): boolean {
   const mayJoin =
-    usesReputation(job) &&
+    samplesResults(job) &&
     attemptPolicy(attempt).audit === 'batch' &&
     !chunk.disputed &&
     attempt.state === 'COMMITTED' &&

@@ -121,5 +121,6 @@ function Explained({ job }: { job: ListedJob }) {
 
 function confidenceText({ confidence, achieved, plausibleOnly }: JobView['verification']): string {
   if (plausibleOnly === true) return 'none: results are only plausible'
-  return `${confidence} %${achieved === undefined ? '' : `, ${short(achieved)} % in the long run`}`
+  const asked = confidence === undefined ? 'no sampling' : `${confidence} %`
+  return `${asked}${achieved === undefined ? '' : `, ${short(achieved)} % in the long run`}`
 }

@@ -137,6 +137,13 @@ export const JOB_LIMITS_FORM: JsonSchema = {
     },
     taskTimeout: { type: 'integer', minimum: 1, title: 'Chunk timeout', description: 'seconds', default: 300 },
     retries: { type: 'integer', minimum: 0, maximum: 100, title: 'Retries per chunk', default: 5 },
+    confidence: {
+      type: 'number',
+      minimum: 50,
+      maximum: 99.999,
+      title: 'Check only a sample',
+      description: 'the percentage of results that must be correct; empty: every untrusted result is checked'
+    },
     replicas: { type: 'integer', minimum: 1, maximum: 7, title: 'Results that must agree' },
     tolerance: TOLERANCE_FIELD,
     seed: { type: 'integer', minimum: 0, title: 'Seed', description: 'makes CHUNK_SEED repeatable' },

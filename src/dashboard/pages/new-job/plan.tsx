@@ -5,6 +5,7 @@ import { hasCode, requestApi } from '../../connection.ts'
 import { StatTile } from '../../parts/shell.tsx'
 import { QueryView, MutedText, sentence } from '../../parts/states.tsx'
 import { byc, bytes, count, countOf, duration } from '../../format.ts'
+import { describeCheckingCost } from '../../../model/coverage.ts'
 import { STAGING_COST } from '../../../model/direct.ts'
 import { reuseLines } from '../../../model/reuse.ts'
 import { sharedAddressText } from '../../../model/shared-address.ts'
@@ -34,7 +35,7 @@ export function PlanOf({ body, hasData }: { body: object; hasData: boolean }) {
 }
 
 function Plan(plan: JobPlan) {
-  const { chunks, eta, price, reuse, sharedAddress, browserTabs, egress, warnings } = plan
+  const { chunks, eta, price, reuse, sharedAddress, browserTabs, egress, warnings, checking } = plan
   return (
     <>
       <div className="figures">
@@ -42,6 +43,9 @@ function Plan(plan: JobPlan) {
         <StatTile name="Est. time">{eta === undefined ? 'not known' : duration(eta.p50Ms)}</StatTile>
         <StatTile name="Est. cost">{byc(price.total.typical)}</StatTile>
       </div>
+      {checking !== undefined && (
+        <MutedText>{checking.map(cost => sentence(describeCheckingCost(cost, byc))).join(' ')}</MutedText>
+      )}
       {sharedAddress !== undefined && <MutedText>{sentence(sharedAddressText(sharedAddress))}</MutedText>}
       {egress !== undefined && (
         <MutedText>
