@@ -10,7 +10,7 @@ export { NightshiftError } from './model/errors.ts'
 export type { JobSettings, JobView } from './model/job.ts'
 export type { PartialResult } from './model/partial-result.ts'
 export type { JobRequest } from './sdk/client/jobs-api.ts'
-export { startCoordinator, startWorker } from './embed/start.ts'
+export { startEmbeddedCoordinator as startCoordinator, startEmbeddedWorker as startWorker } from './embed/start.ts'
 export type {
   EmbeddedCoordinator as ServedCoordinator,
   EmbeddedWorker as WorkerNode,

@@ -78,6 +78,10 @@ export const ERRORS: Readonly<Record<ErrorCode, Explanation>> = {
     'The coordinator exited because a worker has seen a later start of it.',
     'See `STALE_INCARNATION`.'
   ],
+  NS_E_VERSION: [
+    'The coordinator speaks another protocol version than this program.',
+    'Upgrade the side that the message names, and [restart its nodes](upgrading.md).'
+  ],
   NS_E_DATA_LOCKED: ['Another node uses the data directory.', 'Stop it, or choose another `--data`.'],
   NS_E_DATA_CORRUPT: [
     'A file or database is corrupt. Nothing was changed.',

@@ -36,6 +36,7 @@ import { mapRoute } from './routes/map.ts'
 import { dashboardRoutes } from './routes/dashboard.ts'
 import { sampleRoutes } from './routes/sample.ts'
 import { type DashboardAccess, dashboardSessionRoutes, sessionOf } from './routes/sessions.ts'
+import { versionRoute } from './routes/version.ts'
 import { balanceRoute, walletRoutes } from './routes/wallet.ts'
 import { webhookRoutes } from './routes/webhooks.ts'
 import {
@@ -90,7 +91,7 @@ const ROUTES: Readonly<Record<string, readonly Group[]>> = {
     ...COMPUTING,
     ['machines', poolRoutes, scalingRoute],
     ['jobs', commandRoutes, profileRoutes],
-    ['machines', joinTokenRoutes]
+    ['machines', joinTokenRoutes, versionRoute]
   ],
   customer: COMPUTING,
   auth: [['account', accountRoutes, invitationRoutes, pageSettingsRoutes]],
@@ -157,7 +158,7 @@ export function createCoordinatorApi(service: NodeService, options: ApiOptions):
   })
   if (options.isForCommands !== true) addRoutes(server, service, page, given === undefined ? localToken : undefined)
   else
-    for (const add of [jobRoutes, commandRoutes])
+    for (const add of [jobRoutes, commandRoutes, versionRoute])
       server.register(async scope => add(taggedRoutes('jobs', scope), service), { prefix: '/v1/computing' })
   return server
 }

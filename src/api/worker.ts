@@ -77,8 +77,8 @@ export interface ServedWorkerStatus extends WorkerStatus {
   readonly uptimeMs: number
   readonly addresses: readonly string[]
   readonly unreached: readonly UnreachedPeer[]
-  /** error messages by platform; absent in nodes of earlier releases */
-  readonly failedSelfTests?: Readonly<Record<string, string>>
+  /** error messages by platform */
+  readonly failedSelfTests: Readonly<Record<string, string>>
 }
 
 /** Status and control routes for the machine's owner. */

@@ -62,10 +62,9 @@ async function importImage(file: string, command: CommandOptions & { readonly na
     bytes,
     async counter => await client.putStream<ImageView>(`/v1/dev/images${query}`, counter.count(data))
   )
-  // Coordinators of earlier releases lack the route.
-  const { differences } = await client
-    .get<{ readonly differences: readonly string[] }>(`/v1/dev/images/differences${query}`)
-    .catch(() => ({ differences: [] }))
+  const { differences } = await client.get<{ readonly differences: readonly string[] }>(
+    `/v1/dev/images/differences${query}`
+  )
   for (const text of differences) say(`note: unlike in Docker, ${text}`)
   printResult(
     command.output,

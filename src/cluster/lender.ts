@@ -66,7 +66,6 @@ async function reload(lending: Lending, upgrades: boolean): Promise<boolean> {
   const isLeaving = lending.coordinators.length < before.coordinators.length
   if (!isBusy && !(isLeaving && (before.publicName ?? before.team) !== undefined)) return false
   await writeLending(dataDir, lending)
-  // a worker of an earlier release has no such route
   const reply = await new ApiClient(endpoint, 'worker').post('/v1/owner/lending/reload').catch(() => undefined)
   if (isBusy && reply !== undefined) return true
   await writeLending(dataDir, before)

@@ -9,7 +9,7 @@ import type { Finding } from '../model/findings.ts'
 
 export type CoordinatorStatus = ReturnType<CoordinatorAccess['status']> & {
   readonly role?: undefined
-  /** for administrators, from release 0.7 on */
+  /** for administrators */
   readonly problems?: readonly Finding[]
 }
 

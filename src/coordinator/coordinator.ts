@@ -182,10 +182,6 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
     case 'dismiss':
       dismiss(turn, event)
       return tellRestrictions(turn, event.peer)
-    case 'bundle':
-      state.bundle = event.bundle
-      for (const peer of state.workers.keys()) tellRestrictions(turn, peer)
-      return
     case 'vouch':
       return setVouched(turn, event.peer, event.isVouched)
     case 'pardon':

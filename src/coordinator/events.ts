@@ -1,4 +1,3 @@
-import type { BundleOffer } from '../model/bundle.ts'
 import type { EntryPosition } from '../ledger/journal-entry.ts'
 import type { MachineTools } from '../model/machine-tools.ts'
 import type { Verdict } from '../model/block.ts'
@@ -88,7 +87,6 @@ export type CoordinatorEvent =
   /** the operator stops or resumes scheduling on a worker; `immediately` recalls its leases */
   | { readonly kind: 'dismiss'; readonly peer: string; readonly isDismissed: boolean; readonly immediately?: boolean }
   /** what the public page offers to volunteers from now on */
-  | { readonly kind: 'bundle'; readonly bundle: BundleOffer | undefined }
   | { readonly kind: 'pardon'; readonly peer: string }
   /** programs installed on this machine, for apps that need them */
   | { readonly kind: 'tools'; readonly tools: MachineTools }

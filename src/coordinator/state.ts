@@ -1,4 +1,3 @@
-import type { BundleOffer } from '../model/bundle.ts'
 import type { RateLimiter } from '../util/limits/rate.ts'
 import type { DelayedMessages } from '../kernel/turn.ts'
 import type { Incarnation } from '../ledger/incarnation.ts'
@@ -204,8 +203,6 @@ export interface CoordinatorState {
   tools?: MachineTools
   /** the coordinator's disk is too full for results */
   isFull?: boolean
-  /** the download on the public page */
-  bundle?: BundleOffer | undefined
   /** by job: the passing fault that it waits for; see io/job-waits.ts */
   waits?: Map<string, Reason>
   /** when it was last full */

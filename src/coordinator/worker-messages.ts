@@ -1,5 +1,5 @@
 import { failureFromWire, reasonFromWire } from '../protocol/codec.ts'
-import type { Failed, Message } from '../protocol/control.ts'
+import type { Message } from '../protocol/control.ts'
 import { resendOverdueReceipts, onReceiptAck } from './billing/receipts.ts'
 import { settleWorker } from './billing/settlement.ts'
 import { compareReceipts, onRejected } from './billing/takeover.ts'
@@ -14,10 +14,7 @@ import { askForReveal, askForReveals, onCommit } from './verification/pipeline/r
 import { onReveal } from './verification/pipeline/reveals.ts'
 import { noteReturnedLease } from './ephemeral.ts'
 import { onOffer } from './workers.ts'
-import { CHECKPOINT_EXIT_CODE } from '../model/checkpoint.ts'
-import { reason } from '../model/reasons.ts'
 import { onCheckpoint, onRollback } from './checkpoints.ts'
-import { savesCheckpoints } from './scheduling/absence.ts'
 import { adopt } from './scheduling/adoption.ts'
 
 export function handleWorkerMessage(turn: Turn, peer: string, message: Message): void {
@@ -59,7 +56,8 @@ export function handleWorkerMessage(turn: Turn, peer: string, message: Message):
   else if (message.commit !== undefined) {
     adopt(turn, peer, message.commit.attempt)
     onCommit(turn, peer, message.commit)
-  } else if (message.failed !== undefined) handleFailure(turn, peer, message.failed)
+  } else if (message.failed !== undefined)
+    onTaskFailed(turn, peer, { ...message.failed, reason: failureFromWire(message.failed.reason) })
   else if (message.checkpoint !== undefined) {
     const found = findAttempt(state, peer, message.checkpoint.attempt)
     if (found !== undefined) onCheckpoint(turn, found, message.checkpoint)
@@ -78,14 +76,4 @@ export function handleWorkerMessage(turn: Turn, peer: string, message: Message):
     worker.settleAsked = true
     settleWorker(turn, peer)
   } else if (message.refusal !== undefined) onRejected(turn, peer, message.refusal)
-}
-
-const CANNOT_CHECKPOINT = reason('CHECKPOINT_NOT_SAVED', 'its version of Nightshift has no checkpoints: upgrade it')
-
-/** A worker without checkpoints reports the app's request for one as a failure, which says nothing about the chunk. */
-function handleFailure(turn: Turn, peer: string, failed: Failed): void {
-  const job = turn.state.jobs.get(failed.attempt?.jobId ?? '')
-  if (failed.exitCode === CHECKPOINT_EXIT_CODE && job !== undefined && savesCheckpoints(job))
-    onDecline(turn, peer, failed.attempt, CANNOT_CHECKPOINT)
-  else onTaskFailed(turn, peer, { ...failed, reason: failureFromWire(failed.reason) })
 }

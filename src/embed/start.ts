@@ -6,7 +6,7 @@ import type { ServedOptions, EmbeddedCoordinator, EmbeddedWorkerOptions, Embedde
  * Starts a coordinator with its HTTP API in this process.
  * @throws NS_E_DATA_LOCKED when another node uses the data directory, NS_E_DATA_CORRUPT when that is damaged
  */
-export async function startCoordinator(options: ServedOptions): Promise<EmbeddedCoordinator> {
+export async function startEmbeddedCoordinator(options: ServedOptions): Promise<EmbeddedCoordinator> {
   return await (await loadNodes()).embedCoordinator(options)
 }
 
@@ -14,7 +14,7 @@ export async function startCoordinator(options: ServedOptions): Promise<Embedded
  * Starts a worker in this process.
  * @throws as `startCoordinator`, and NS_E_ISOLATION when this machine cannot sandbox apps
  */
-export async function startWorker(options: EmbeddedWorkerOptions): Promise<EmbeddedWorker> {
+export async function startEmbeddedWorker(options: EmbeddedWorkerOptions): Promise<EmbeddedWorker> {
   return await (await loadNodes()).embedWorker(options)
 }
 

@@ -124,8 +124,6 @@ function gpuMismatch({ gpus: selectors, gpuCount }: RequirementsView, offer: Off
   if (selectors.length === 0) return undefined
   const isCompound = selectors.some(isCompoundSelector)
   const needed = `needs GPU ${selectors.join(', ')}`
-  if (isCompound && offer.gpus.length > 0 && offer.gpuMemory === undefined)
-    return `${needed}, and its version of Nightshift matches neither GPU memory nor a choice of models: upgrade it`
   const devices = offer.gpus.map((model, index) => ({ model, vramMiB: offer.gpuMemory?.mib[index] }))
   if (pickGpus(devices, selectors) !== undefined) return undefined
   const names = isCompound ? devices.map(device => `${device.model} with ${memoryGibOf(device)} GiB`) : offer.gpus

@@ -30,6 +30,7 @@ const DEFAULT_REMEDY = {
   NS_E_RECEIPT: 'get the document again from its issuer',
   NS_E_BEHIND: '"nightshift status" says since when and what to do',
   NS_E_SUPERSEDED: 'keep the other process; if there is none, start this one with --adopt-receipts',
+  NS_E_VERSION: 'install the same release of Nightshift on both sides, and restart their nodes',
   NS_E_DATA_LOCKED: 'stop the other node, or choose another --data',
   NS_E_DATA_CORRUPT: 'see "nightshift ledger verify", then "nightshift ledger repair"',
   NS_E_DATA_TOO_NEW: 'upgrade Nightshift on this machine, or choose another --data',

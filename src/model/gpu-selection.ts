@@ -1,6 +1,5 @@
 // A job asks for each GPU with a *selector*: parts of model names, of which one must match, and optionally a minimum
-// of memory, as in `A100|H100 >=40GiB`. A worker of an earlier release takes the whole text for part of one name, so it
-// finds no such GPU and declines the job.
+// of memory, as in `A100|H100 >=40GiB`.
 
 /** What selectors are matched against. */
 export interface SelectableGpu {

@@ -51,7 +51,7 @@ export interface PythonInstallation {
 
 /**
  * A package that other machines need in the caller's version. A name and a version do not identify it: anyone can
- * publish them on a public index. So a pin also carries evidence of its origin, which release 0.3 does not send.
+ * publish them on a public index. So a pin also carries evidence of its origin.
  */
 export interface PythonPin
   extends

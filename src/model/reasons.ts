@@ -122,7 +122,7 @@ export interface Reason {
   readonly code: ReasonCode
   /** human-readable, with the compared values */
   readonly text: string
-  /** the command line in `text` that lets a stalled job go on; never set by a peer, or by a release before 0.7 */
+  /** the command line in `text` that lets a stalled job go on; never set by a peer */
   readonly command?: string
 }
 

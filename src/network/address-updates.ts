@@ -50,7 +50,7 @@ export class AddressAnnouncer {
     const addresses = [...advertisedAddresses(this.#node.services.own.all({ isSure: true }))]
     if (this.#told.get(connection) === addresses.join()) return
     this.#told.set(connection, addresses.join())
-    // Earlier releases refuse the stream.
+    // A peer that does not follow addresses refuses the stream.
     sendJsonRequest(connection, ADDRESS_UPDATE, addresses, this.#stop.signal).catch(() => undefined)
   }
 

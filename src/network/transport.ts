@@ -5,7 +5,6 @@ import { Limiter } from '../util/limits/limiter.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { BlobStore, Clock } from '../model/services.ts'
 import type { Hello } from '../protocol/control.ts'
-import { nodeSigner } from '../protocol/signing.ts'
 import type { Transport, TransportEvents } from '../protocol/transport.ts'
 import type { Logger } from '../util/logger.ts'
 import { AddressAnnouncer, followAddresses, readLearnedAddresses } from './address-updates.ts'
@@ -190,7 +189,6 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     node,
     context: {
       self: identity.peerId,
-      sign: nodeSigner(identity.peerId, identity.privateKey.raw).sign,
       hello: () => ({ ...options.hello(), sentAt: Date.now(), instance }),
       clock,
       // Coordinators mint their own currency, so having paid earns them no higher rate.
@@ -205,7 +203,10 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     random,
     log,
     ready: ready.promise,
-    onHello: ({ connection }) => slots.greeted(connection),
+    onHello: ({ connection, peer, hello }) => {
+      slots.greeted(connection)
+      events.onHello?.(peer, hello)
+    },
     onFault: (peer, { message: why, remedy }) => dialer.explainClose(peer, { why, remedy }),
     isDuplicate: async (current, newer) => role === 'coordinator' && (await duplicates.confirm(current, newer)),
     isHeldUp: () => options.isHeldUp?.() === true,

@@ -178,8 +178,10 @@ function transportOptions(
     log
   })
   opened.add('tracker', tracker)
+  const base = baseTransportOptions('coordinator', options, () => later.service?.invitations.name)
   return {
-    ...baseTransportOptions('coordinator', options, () => later.service?.invitations.name),
+    ...base,
+    hello: () => ({ ...base.hello(), bundle: later.service?.page.bundle() }),
     api: options.peerApi,
     web: options.web,
     blobs,
@@ -198,7 +200,7 @@ function transportOptions(
     events: {
       onPeerUp: (peer, hello, network) => {
         transfers.setCapable(peer, hello.signedRequests === true)
-        post({ kind: 'peer-up', peer, role: hello.role, agent: hello.agent, network })
+        post({ kind: 'peer-up', peer, role: hello.role, network })
       },
       onPeerDown: peer => {
         transfers.setCapable(peer, false)

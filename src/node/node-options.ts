@@ -3,6 +3,7 @@ import type { ContainerOptions } from '../runtime/containers/owner-settings.ts'
 import { VERSION } from '../util/program-files.ts'
 import type { ColocatedNode } from './own-cluster.ts'
 import { systemClock } from './system-services.ts'
+import { PROTOCOL_VERSION } from '../model/versions.ts'
 
 type NetworkOptions = Pick<
   TransportOptions,
@@ -23,6 +24,11 @@ export function baseTransportOptions(
   { dataDir, listen, peers, mdns, profile, reach, log, onConnection }: CommonNodeOptions,
   name: () => string | undefined = () => undefined
 ): NetworkOptions & ReachOptions & Pick<TransportOptions, 'role' | 'hello' | 'clock'> {
-  const hello: TransportOptions['hello'] = () => ({ version: 1, role, agent: `nightshift/${VERSION}`, name: name() })
+  const hello: TransportOptions['hello'] = () => ({
+    version: PROTOCOL_VERSION,
+    role,
+    agent: `nightshift/${VERSION}`,
+    name: name()
+  })
   return { dataDir, listen, peers, mdns, profile, ...reach, role, hello, log, onConnection, clock: systemClock }
 }

@@ -24,7 +24,7 @@ import { runPriceScript } from '../worker/price-script.ts'
 import { coordinatorAccounts, daysOfWork, workerStatus } from '../worker/reports.ts'
 import { type WorkerEvent, WorkerTurn, type TaskResult } from '../worker/state.ts'
 import { TaskRunner } from '../worker/task-runner.ts'
-import { upgradeNotices } from '../worker/upgrades.ts'
+import { UpgradeNotices } from '../worker/upgrades.ts'
 import { finishWorkerTurn, handleWorkerEvent } from '../worker/worker.ts'
 import { CommandWorker } from '../commands/worker/command-worker.ts'
 import { BucketTransfers } from './bucket-transfers.ts'
@@ -49,6 +49,8 @@ import { startWorkerWatches, type WorkerLoop } from './worker-watches.ts'
 import { KeepAwake } from './keep-awake.ts'
 import type { OwnerCommand } from '../worker/owner/allowance.ts'
 import { NodeCalendar } from './node-calendar.ts'
+import { PROTOCOL_VERSION } from '../model/versions.ts'
+import { TRUST_NOTICE } from '../model/bundle.ts'
 
 /** At shutdown every process gets SIGTERM, and a task may get it before its worker. */
 const SIGNAL_LAG_MS = 300
@@ -123,12 +125,13 @@ async function openShared(data: WorkerData, { caches, platforms, post, transport
   })
   opened.add('bucket transfers', buckets)
   const content = { buckets, caches, given, locks, meter, peers, inbox }
-  return { ...content, platforms, post, admission, beforeResult, commands, calendar }
+  const upgrades = new UpgradeNotices(state, VERSION)
+  return { ...content, upgrades, platforms, post, admission, beforeResult, commands, calendar }
 }
 
 function transportOptions(
   { options, state, blobs }: WorkerData,
-  { commands, peers, inbox, post, buckets }: Shared,
+  { commands, peers, inbox, post, buckets, upgrades }: Shared,
   loop: () => WorkerLoop
 ): TransportOptions {
   const isOwn = (peer: string): boolean => state.config.own?.has(peer) === true
@@ -148,16 +151,15 @@ function transportOptions(
       (state.attempts.isRevealedTo(peer, sha256) || isCheckpointFor(state, peer, sha256)) &&
       (isOwn(peer) || !hasNoTrafficLeft(state)),
     events: {
+      onHello: (peer, hello) => {
+        const lines = upgrades.record(peer, hello)?.lines ?? []
+        if (hello.version > PROTOCOL_VERSION && lines.length > 0)
+          options.log.warn({ peer, lines }, `${TRUST_NOTICE} To upgrade, paste these lines`)
+      },
       onPeerUp: (peer, hello, host, shared) => {
         if (hello.name !== undefined) state.advertisedNames.set(peer, coordinatorName(hello.name))
         const network = host ?? shared
-        post({
-          kind: 'peer-up',
-          peer,
-          role: hello.role,
-          agent: hello.agent,
-          ...(network === undefined ? {} : { network })
-        })
+        post({ kind: 'peer-up', peer, role: hello.role, ...(network === undefined ? {} : { network }) })
       },
       onPeerDown: peer => post({ kind: 'peer-down', peer }),
       onFrame: async frame => {
@@ -275,7 +277,7 @@ function handleOf(
     lendingEnded: lending.ended,
     status: () => ({
       ...workerStatus(state, systemClock.now(), commands.running(), calendar.date()),
-      upgrades: upgradeNotices(state, VERSION)
+      upgrades: parts.upgrades.list()
     }),
     preview: () => previews.latest,
     coordinatorAccounts: () => coordinatorAccounts(state, systemClock.now()),

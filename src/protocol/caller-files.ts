@@ -15,8 +15,8 @@ export type EntryStamp = string
 export type Attributes = Pick<BigIntStats, 'mode' | 'size' | 'nlink' | 'ino' | 'mtimeNs' | 'ctimeNs'>
 
 /**
- * A symlink that is withheld has no target. Earlier releases send neither `blocks` nor `rights`, which are the bits of
- * `access` that the caller has. They are not in the stamp, because they can change while the content does not.
+ * A symlink that is withheld has no target. `rights` are the bits of `access` that the caller has. They and
+ * `blocks` are not in the stamp, because they can change while the content does not.
  */
 export type FileEntry = readonly [stamp: EntryStamp, target?: string | null, blocks?: number, rights?: number]
 
@@ -40,7 +40,6 @@ export interface FileQueries {
   readonly lookup: (query: { readonly path: string }) => FileEntry | null
   /** null for a directory that is large, withheld or unreadable */
   readonly list: (query: { readonly path: string }) => DirectoryListing | null
-  /** undefined from an earlier release */
   readonly space: (query: { readonly path: string }) => FileSystemSpace | undefined
   /** whatever the directory's size; without entries if it is very large */
   readonly names: (query: { readonly path: string }) => DirectoryListing['names']

@@ -241,7 +241,6 @@ export type WorkerJobMessage =
       readonly type: 'ready'
       readonly isLocal: boolean
       readonly gpus?: number
-      readonly hasPython?: boolean
       readonly hasView?: boolean
       /** with the view: see `readCpuLevel` */
       readonly cpuLevel?: string | undefined

@@ -8,13 +8,14 @@ import type { ChannelToTracker } from './tracker.ts'
 /** The messages of one frame. An untrusted peer's frame is delivered in batches. */
 export interface ReceivedFrame {
   readonly peer: string
-  /** ignore unknown bodies, which come from later versions */
   readonly messages: readonly Message[]
   /** the size of an untrusted frame, given with its last batch */
   readonly bytes?: number
 }
 
 export interface TransportEvents {
+  /** A peer has introduced itself. It may speak another protocol version, and never come up. */
+  onHello?: (peer: string, hello: Hello) => void
   /**
    * The control stream is ready. Called again after every reconnect.
    * @param network the host network of an internet peer; on a public coordinator, of any remote peer

@@ -42,7 +42,7 @@ interface PageContext {
   readonly clock: Clock
   readonly jobList: JobList
   readonly invitations: Pick<Invitations, 'webOrigins'>
-  readonly coordinator: Pick<CoordinatorAccess, 'content' | 'donations' | 'gauges' | 'eraseNames' | 'offerBundle'>
+  readonly coordinator: Pick<CoordinatorAccess, 'content' | 'donations' | 'gauges' | 'eraseNames'>
 }
 
 type Progress = Pick<LabView, 'jobs' | 'hours' | 'results' | 'connected' | 'contributors' | 'teams'>
@@ -61,7 +61,6 @@ export class LabPage {
   static async open(context: PageContext): Promise<LabPage> {
     const stored = await LAB_PAGE.get(context.store)
     const page = new LabPage(context, stored ?? { about: '', jobs: [], hidden: [], allowed: [] })
-    page.tellWorkers()
     return page
   }
 
@@ -129,11 +128,6 @@ export class LabPage {
     const [origin] = download === undefined ? [] : this.#context.invitations.webOrigins()
     if (download === undefined || origin === undefined) return undefined
     return { ...download, url: download.url ?? `${origin}/download` }
-  }
-
-  /** Call when the bundle or the page's address has changed. */
-  tellWorkers(): void {
-    this.#context.coordinator.offerBundle(this.bundle())
   }
 
   /**
@@ -217,7 +211,6 @@ export class LabPage {
       if (upload !== undefined) await replaceFile(this.fileOf(upload), this.#context.coordinator.content.read(upload))
       await this.#context.store.batch([LAB_PAGE.put(settings)])
       this.#settings = settings
-      this.tellWorkers()
       const used = [settings.picture?.sha256, settings.download?.sha256]
       for (const name of await readdir(this.fileOf(''))) if (!used.includes(name)) await removeFile(this.fileOf(name))
     })

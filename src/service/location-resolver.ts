@@ -47,7 +47,7 @@ export class LocationResolver {
     return { store: await openRemoteStore(place, { ...connections, allowsEndpoints }), name: remoteLocationName(place) }
   }
 
-  /** Prepares a location for storage by encrypting inline credentials, which older clients send. */
+  /** Prepares a location for storage by encrypting inline credentials, which ByteNite's clients send. */
   sealed(user: string, location: DataLocation): DataLocation {
     if (!isRemote(location)) return location
     const { accessKey, access_key, username, secretKey, secret_key, password, ...params } = location.params ?? {}

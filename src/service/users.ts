@@ -300,7 +300,7 @@ export const accessRevokedError = (): NightshiftError =>
   new NightshiftError('NS_E_UNAUTHORIZED', 'access expired or was revoked while the request was pending')
 
 const hashOf = (key: string): string => createHash('sha256').update(key).digest('hex')
-/** Never equals a plain hash, so code that ignores scopes, such as an older release, rejects the key. */
+/** Never equals a plain hash, so code that ignores scopes rejects the key. */
 const metricsHashOf = (key: string): string => `${hashOf(key)}/metrics`
 
 function unauthorized(message: string): NightshiftError {

@@ -23,6 +23,7 @@ import { deadline } from '../util/deadline.ts'
 import { Limiter } from '../util/limits/limiter.ts'
 import type { Logger } from '../util/logger.ts'
 import type { WorkerSettings } from './messages.ts'
+import { PROTOCOL_VERSION } from '../model/versions.ts'
 
 const REDIAL: Backoff = { firstMs: 500, maxMs: 30_000 }
 const DIAL_TIMEOUT_MS = 15_000
@@ -76,9 +77,8 @@ export async function openConnection(init: ConnectionInit): Promise<LabConnectio
     ready: Promise.resolve(),
     context: {
       self: signer.self,
-      sign: signer.sign,
       hello: () => ({
-        version: 1,
+        version: PROTOCOL_VERSION,
         role: 'worker',
         agent: `nightshift/${manifest.version}`,
         sentAt: Date.now(),

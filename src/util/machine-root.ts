@@ -1,5 +1,5 @@
-// Machines that share a home directory must not share a node. The first one keeps the data directory itself, as in
-// earlier releases; each other one gets hosts/HOSTNAME below it. A different hostname alone does not mean a different
+// Machines that share a home directory must not share a node. The first one keeps the data directory itself;
+// each other one gets hosts/HOSTNAME below it. A different hostname alone does not mean a different
 // machine, because laptops and containers change theirs: the directory must also be shared.
 import { existsSync, mkdirSync, readdirSync, readlinkSync, statfsSync, writeFileSync } from 'node:fs'
 import os from 'node:os'
@@ -72,7 +72,7 @@ export function isSharedRoot(root: string): boolean {
 function isOfOtherHost(root: string): boolean {
   const claimed = tryReadText(join(root, CLAIM))
   if (claimed !== undefined) return claimed !== safeHostname()
-  // Earlier releases wrote no claim. `up` noted the hostname, and a worker ends its scratch directory's name with it.
+  // Stored data can lack it. `up` noted the hostname, and a worker ends its scratch directory's name with it.
   const cluster = tryReadJson<{ beside?: object; coordinator?: { name: string } }>(
     join(root, 'worker', 'own-cluster.json')
   )

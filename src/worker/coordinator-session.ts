@@ -19,7 +19,6 @@ import { coordinatorDenied } from './owner/restrictions.ts'
 import { onRecall, sendCommit } from './results.ts'
 import type { CoordinatorView, WorkerState, WorkerTurn } from './state.ts'
 import { announceCheckpoints, isPaused } from './checkpoints.ts'
-import { versionOfAgent } from '../model/versions.ts'
 
 const HEARTBEAT_MS = 3000
 /**
@@ -33,12 +32,11 @@ const SETTLE_REQUEST_MS = 10_000
 /**
  * Starts the resume handshake with a newly connected coordinator. Its work is refused until both agree on past state.
  */
-export function onCoordinatorUp(turn: WorkerTurn, peer: string, network?: string, agent = ''): void {
+export function onCoordinatorUp(turn: WorkerTurn, peer: string, network?: string): void {
   const { enforcesQuotas } = coordinatorPolicy(turn.state, peer)
   const view: CoordinatorView = {
     peer,
     ...(network === undefined || !enforcesQuotas ? {} : { network }),
-    version: versionOfAgent(agent),
     admitted: false,
     bids: new BoundedMap(MAX_BIDS_PER_COORDINATOR),
     nextHeartbeatMs: turn.now + HEARTBEAT_MS,

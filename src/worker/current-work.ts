@@ -14,7 +14,7 @@ export interface CurrentJob {
   readonly description?: string
   /** a member of the coordinator has submitted it, and not its owner */
   readonly isOfMember?: true
-  /** chunks of the whole job; absent until the coordinator has reported them, which earlier releases never do */
+  /** chunks of the whole job; absent until the coordinator has reported them */
   readonly progress?: { readonly done: number; readonly total: number }
 }
 

@@ -54,22 +54,21 @@ export interface WorkerStatus {
   /** time until the owner's schedule ends all work, milliseconds; 0 when it does not */
   readonly freeFor: number
   readonly running: readonly RunningTask[]
-  /** the partitioned jobs that it works on; absent in nodes of earlier releases */
-  readonly jobs?: readonly CurrentJob[]
+  /** the partitioned jobs that it works on */
+  readonly jobs: readonly CurrentJob[]
   /** leases that have not begun */
   readonly queued: number
   readonly coordinators: readonly Readonly<Pick<CoordinatorView, (typeof COORDINATOR_FIELDS)[number]>>[]
-  /** names by peer id, of the coordinators that have one; absent in nodes of earlier releases */
-  readonly coordinatorNames?: Readonly<Record<string, string>>
+  /** names by peer id, of the coordinators that have one */
+  readonly coordinatorNames: Readonly<Record<string, string>>
   /** what coordinators said of themselves when their invitations were accepted, by peer id */
   readonly coordinatorDescriptions?: Readonly<Record<string, string>>
   /** set by `nightshift lend`: the only coordinators that it serves */
   readonly lentTo?: readonly string[]
-  /** absent in nodes of earlier releases */
   readonly upgrades?: readonly UpgradeNotice[]
   readonly today: { readonly earned: string; readonly accepted: number; readonly rejected: number }
-  /** accepted results of all time, their run time and their price; absent in nodes of earlier releases */
-  readonly total?: { readonly earned: string; readonly accepted: number; readonly runMs: number }
+  /** accepted results of all time, their run time and their price */
+  readonly total: { readonly earned: string; readonly accepted: number; readonly runMs: number }
   /** the pricing strategy, and the price script's latest failure */
   readonly price: {
     readonly strategy: PriceRules['strategy']
@@ -178,7 +177,7 @@ export interface DayOfWork {
   readonly earned: string
   readonly accepted: number
   readonly rejected: number
-  /** run time of the accepted results, milliseconds; absent in nodes of earlier releases */
+  /** run time of the accepted results, milliseconds; a stored wallet can lack it */
   readonly runMs?: number
 }
 
@@ -204,7 +203,7 @@ export interface CoordinatorAccount {
   readonly admitted: boolean
   /** price of the results it accepted */
   readonly earned: string
-  /** their number, and their run time in milliseconds; absent in nodes of earlier releases */
+  /** their number, and their run time in milliseconds; a stored wallet can lack it */
   readonly accepted?: number
   readonly runMs?: number
   /** total of its receipts */

@@ -2,7 +2,6 @@ import type { CoordinatorRecord, Earnings } from './billing/accounts.ts'
 import { DelayedMessages, type LogNote, type NodeEvent, NodeTurn } from '../kernel/turn.ts'
 import { RateLimiter, type TokenBucket } from '../util/limits/rate.ts'
 import { FairQueue } from '../market/fair-share.ts'
-import type { BundleOffer } from '../model/bundle.ts'
 import { LIMITS } from '../model/limits.ts'
 import type { Hardware, Isolation } from '../model/machine.ts'
 import type { MachineTools } from '../model/machine-tools.ts'
@@ -137,9 +136,6 @@ export interface CoordinatorView {
   heartbeatIntervalMs?: number | undefined
   nextOfferMs: number
   nextSettleRequestMs: number
-  /** its release of Nightshift, and the download that it offers */
-  readonly version?: string | undefined
-  bundle?: BundleOffer | undefined
   /** the handshake succeeded; until then only receipts are accepted */
   admitted: boolean
   /** why this worker rejected it */

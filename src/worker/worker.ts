@@ -49,7 +49,7 @@ export function handleWorkerEvent(turn: WorkerTurn, event: WorkerEvent): void {
     case 'tick':
       return onTick(turn)
     case 'peer-up':
-      if (event.role === 'coordinator') onCoordinatorUp(turn, event.peer, event.network, event.agent)
+      if (event.role === 'coordinator') onCoordinatorUp(turn, event.peer, event.network)
       return
     case 'peer-down':
       state.coordinators.delete(event.peer)

@@ -21,6 +21,7 @@ import { memoryBlobs } from '../network/support/memory-blobs.ts'
 import { answer } from './peer-process.ts'
 import { coordinatorPolicy } from '../../src/worker/coordinator-policy.ts'
 import { memoryStore } from '../support/memory-store.ts'
+import { PROTOCOL_VERSION } from '../../src/model/versions.ts'
 
 /**
  * Hosts many real workers in one process, each with its own connection. They use in-memory stores and share one
@@ -89,7 +90,7 @@ async function startWorker(dataDir: string): Promise<void> {
     mdns: false,
     profile: 'local',
     role: 'worker',
-    hello: () => ({ version: 1, role: 'worker', agent: 'bench' }),
+    hello: () => ({ version: PROTOCOL_VERSION, role: 'worker', agent: 'bench' }),
     blobs,
     authorize: (peer, sha256) => state.attempts.isRevealedTo(peer, sha256),
     events: {

@@ -12,6 +12,7 @@ import type { Hello, Message } from '../../src/protocol/control.ts'
 import { openBlobStore } from '../../src/storage/blob-store.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { answer } from './peer-process.ts'
+import { PROTOCOL_VERSION } from '../../src/model/versions.ts'
 
 const PUSH = '/bench/push/1.0.0'
 const WRITE_BYTES = 64 * 1024
@@ -19,7 +20,7 @@ const WRITE_BYTES = 64 * 1024
 const [dataDir = '', remote] = process.argv.slice(2)
 await mkdir(join(dataDir, 'bare'), { recursive: true })
 const blobs = await openBlobStore(join(dataDir, 'blobs'))
-const hello: Hello = { version: 1, role: 'worker', agent: 'bench' }
+const hello: Hello = { version: PROTOCOL_VERSION, role: 'worker', agent: 'bench' }
 let received = 0
 let onReceived = (): void => undefined
 let onUp = (): void => undefined

@@ -3,14 +3,13 @@ import { mkdir, mkdtemp, readdir, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import buildWhenChanged from '../support/build.ts'
-import { builtRelease, exec, RELEASES, ROOT } from '../upgrade/releases.ts'
+import { builtRelease, exec, LAST_RELEASE, ROOT } from '../upgrade/releases.ts'
 import type { Comparison } from '../../src/model/comparison.ts'
 import { UserMachines } from '../support/user-machines.ts'
 import { VolunteerPool } from '../support/volunteers.ts'
 import { benchLongTasks } from './long-tasks.ts'
 
 const SEEDS = '--partitioner lines --param partitioner.count=1 --input seeds.txt'
-const LAST_RELEASE = RELEASES.at(-1)?.commit ?? ''
 const ROUNDS = 5
 const COMPARATOR = 'dist/engines/programs/compare.js'
 const NUMPY = ['/usr/bin/python3', join(ROOT, 'test/bench/compare.py')]
@@ -29,7 +28,7 @@ export async function benchVolunteers([part, chunks = '400']: readonly string[])
   }
   if (part === undefined || part === 'release')
     await withPool(
-      await builtRelease(LAST_RELEASE),
+      await builtRelease(LAST_RELEASE.commit),
       chunks,
       async pool => await report('last release, first job', pool)
     )
@@ -90,7 +89,10 @@ async function timeComparison(name: string, megabytes: number): Promise<void> {
     const env = { ...process.env, ...dirs, PYTHONPATH, COMPARE_SETTINGS: '{"rules":{}}' }
     const files = [join(dir, 'a', name), join(dir, 'b', name)]
     await exec('env', [...NUMPY, 'write', ...files, String(megabytes)], { env })
-    const comparators = [await builtRelease(LAST_RELEASE), ROOT].map(root => [process.execPath, join(root, COMPARATOR)])
+    const comparators = [await builtRelease(LAST_RELEASE.commit), ROOT].map(root => [
+      process.execPath,
+      join(root, COMPARATOR)
+    ])
     const [released, ours, numpy] = await measure([...comparators, [...NUMPY, 'compare', ...files]], env)
     assert(released && ours && numpy)
     const answer = await readFile(join(dirs.OUTPUT_DIR, ...(await readdir(dirs.OUTPUT_DIR))), 'utf8')

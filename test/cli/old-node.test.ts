@@ -1,6 +1,6 @@
 import { spawnSync } from 'node:child_process'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { startWorker } from '../../src/embed/start.ts'
+import { startEmbeddedWorker } from '../../src/embed/start.ts'
 import { folder } from '../support/folder.ts'
 
 it('refuses a command on an older Node', () => {
@@ -15,5 +15,5 @@ it('refuses an embedded node on an older Node', async () => {
   const dataDir = await folder()
   const versions = vi.spyOn(process, 'versions', 'get').mockReturnValue({ ...process.versions, node: '24.14.1' })
   onTestFinished(() => versions.mockRestore())
-  await expect(startWorker({ dataDir })).rejects.toMatchObject({ code: 'NS_E_PLATFORM' })
+  await expect(startEmbeddedWorker({ dataDir })).rejects.toMatchObject({ code: 'NS_E_PLATFORM' })
 })

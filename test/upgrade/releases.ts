@@ -26,6 +26,8 @@ export const RELEASES = [
   { version: '0.7', commit: '656ceb36e', format: 3 }
 ] as const
 
+export const LAST_RELEASE = RELEASES[RELEASES.length - 1] as (typeof RELEASES)[number]
+
 export const mainOf = (installation: string): string => join(installation, 'dist/cli/main.js')
 
 /** The directory of a release, built from git history once per checkout. */

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import type { BundleOffer } from '../../src/model/bundle.ts'
-import { type UpgradeNotice, upgradeNotices } from '../../src/worker/upgrades.ts'
+import { type UpgradeNotice, UpgradeNotices } from '../../src/worker/upgrades.ts'
 import { Bench } from './bench.ts'
 
 const OFFER = { name: 'nightshift-0.8.0-linux-x64', url: 'https://lab.example/download', sha256: 'a'.repeat(64) }
@@ -8,11 +8,9 @@ const OFFER = { name: 'nightshift-0.8.0-linux-x64', url: 'https://lab.example/do
 function noticesOf(change: Partial<BundleOffer>, { own = '0.7.0', lentTo = 'c' } = {}): readonly UpgradeNotice[] {
   const bench = new Bench()
   bench.state.config = { ...bench.state.config, lentTo: new Map([[lentTo, { name: 'lab' }]]) }
-  bench.meet()
-  const view = bench.state.coordinators.get('c')
-  if (view !== undefined) bench.state.coordinators.set('c', { ...view, version: '0.8.0' })
-  bench.say({ standing: { restrictions: [], bundle: { ...OFFER, ...change } } })
-  return upgradeNotices(bench.state, own)
+  const notices = new UpgradeNotices(bench.state, own)
+  notices.record('c', { version: 3, role: 'coordinator', agent: 'nightshift/0.8.0', bundle: { ...OFFER, ...change } })
+  return notices.list()
 }
 
 describe("the notice of a lab's later release", () => {

@@ -106,7 +106,6 @@ class Client:
         """
         from ._open_job import OpenJob
 
-        self._require_route("finish")
         request = self._prepare(app, name=name, **options)
         run = self._call("POST", f"{JOBS}/open", request)["job"]["run"]
         return OpenJob(run["id"], self, run["open"]["cursor"])
@@ -144,10 +143,6 @@ class Client:
             raise NightshiftError("NS_E_USAGE", f"the job is not JSON: {error}", remedy) from None
         request |= self._predecessor_fields(after, input)
         trust = request["config"].get("trust")
-        if reuse is not None or not {"seed", "memoryMiB"}.isdisjoint(request["config"]):
-            self._require_route("update")
-        if not {"open", "until"}.isdisjoint(request["config"]):
-            self._require_route("finish")
         if reuse is not None:
             request["reuse"] = reuse.id if isinstance(reuse, Job) else reuse
             if app is None and template_id is None and trust is None:
@@ -193,22 +188,11 @@ class Client:
             fields["inputFrom"] = input.id
         elif isinstance(input, str) and input.startswith("job:") and not os.path.exists(input):
             fields["inputFrom"] = input.removeprefix("job:")
-        if fields:
-            # A coordinator of 0.3 would ignore both fields and start the job at once, but it refuses this request.
-            self.request("POST", f"{JOBS}/predecessors", {"after": fields.get("after", [])})
         return fields
 
     def _call(self, method: str, path: str, body: object = None) -> Any:
         """Repeats an idempotent request until the coordinator answers."""
         return next(self._follow(lambda http: [http.json(method, path, body)]))
-
-    def _require_route(self, action: str) -> None:
-        """An earlier coordinator would ignore the newer fields of a request, but it refuses the newer routes."""
-        try:
-            self.request("POST", f"{JOBS}/j-0/{action}", {})
-        except NightshiftError as error:
-            if error.code != "NS_E_JOB_UNKNOWN":
-                raise
 
     def _connection(self) -> Http:
         """A local coordinator has a new port and token after each start."""
@@ -320,7 +304,6 @@ class Job:
         """
         if app is None:
             return self._act("update", settings)
-        self._client._require_route("finish")
         config = {"trust": self.status()["verification"]["trust"]}
         return self._act("update", settings, app=self._client._prepare(app, config=config)["app"])
 
@@ -333,8 +316,6 @@ class Job:
 
     def retry(self, **settings: str | float | bool) -> dict[str, Any]:
         """Continues the job after a failure, an abort or a partial result. It takes the settings of `update`."""
-        if settings:
-            self._client._require_route("update")
         return self._act("retry", settings)
 
     def _act(self, action: str, settings: Mapping[str, object], **more: str) -> dict[str, Any]:

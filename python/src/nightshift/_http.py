@@ -11,6 +11,7 @@ import urllib3
 
 from ._endpoint import Endpoint
 from ._errors import NightshiftError
+from ._versions import PROTOCOL_VERSION
 
 CONNECT_TIMEOUT_S = 30
 STREAM_TIMEOUT_S = 60
@@ -23,6 +24,7 @@ class Http:
 
     def __init__(self, endpoint: Endpoint) -> None:
         self.endpoint = endpoint
+        self._has_same_protocol = False
         try:
             tls = {"ssl_context": ssl.create_default_context(cadata=endpoint.ca)} if endpoint.ca else {}
             url = urllib3.util.parse_url(endpoint.url)
@@ -49,6 +51,34 @@ class Http:
         accept: tuple[int, ...] = (),
     ) -> urllib3.BaseHTTPResponse:
         """Returns an unread response whose status is 2xx or in `accept`. `timeout` limits silence."""
+        if not self._has_same_protocol:
+            self._require_same_protocol(timeout)
+        return self._send(method, path, body, headers, timeout=timeout, accept=accept)
+
+    def _require_same_protocol(self, timeout: float | None) -> None:
+        """A coordinator of another version could ignore a field of a request, and run another job than was asked."""
+        response = self._send("GET", "/v1/computing/version", None, None, timeout=timeout, accept=(404,))
+        body = self.read_json(response)
+        # Version 1 has no such route.
+        if response.status == 404:
+            raise _version_mismatch(1)
+        theirs = body.get("protocol") if isinstance(body, dict) else None
+        if not isinstance(theirs, int):
+            raise _unexpected("it names no protocol version")
+        if theirs != PROTOCOL_VERSION:
+            raise _version_mismatch(theirs)
+        self._has_same_protocol = True
+
+    def _send(
+        self,
+        method: str,
+        path: str,
+        body: bytes | IO[bytes] | Iterable[bytes] | None,
+        headers: Mapping[str, str] | None,
+        *,
+        timeout: float | None,
+        accept: tuple[int, ...],
+    ) -> urllib3.BaseHTTPResponse:
         if self.endpoint.has_stopped():
             raise _unreachable(self.endpoint, "it has stopped")
         try:
@@ -170,6 +200,13 @@ def _refusal(endpoint: Endpoint, request: str, status: int, text: bytes) -> Nigh
 def _unreachable(endpoint: Endpoint, why: object) -> NightshiftError:
     message = f"the coordinator at {endpoint.url} does not answer: {why}"
     return NightshiftError("NS_E_NO_COORDINATOR", message, 'start it again, for example with "nightshift up"')
+
+
+def _version_mismatch(theirs: int) -> NightshiftError:
+    message = f"the coordinator speaks protocol version {theirs}, this Python package {PROTOCOL_VERSION}"
+    if theirs > PROTOCOL_VERSION:
+        return NightshiftError("NS_E_VERSION", message, "install the Python package of the coordinator's release")
+    return NightshiftError("NS_E_VERSION", message, "upgrade Nightshift on the coordinator's machine, and restart it")
 
 
 def _unexpected(what: str) -> NightshiftError:

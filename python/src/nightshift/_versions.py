@@ -1,9 +1,11 @@
-"""What depends on the version of Python."""
+"""What depends on the version of Python, or of the coordinator."""
 
 import functools
 import logging
 import sys
 
+PROTOCOL_VERSION = 2
+"""Copied from src/model/versions.ts by `npm version`."""
 NEWEST_TESTED_PYTHON = (3, 15)
 
 

@@ -10,7 +10,7 @@ import {
   ValueHash
 } from '../../model/command.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import { Choice, Count } from '../../model/files.ts'
+import { Choice, closed, Count } from '../../model/files.ts'
 import { JOB_ID_PATTERN } from '../../model/ids.ts'
 import { Predecessors } from '../../model/job.ts'
 import { LIMITS } from '../../model/limits.ts'
@@ -32,12 +32,15 @@ const Progress = Type.Object(
   { succeeded: Count, failed: Count, total: Count },
   { description: 'the commands that have ended before this request, and all that the job has' }
 )
-const NewJob = Type.Object({
-  spec: CommandJobSpecSchema,
-  progress: Type.Optional(Progress),
-  ...ResumptionSchema.properties,
-  ...Batch.properties
-})
+const NewJob = Type.Object(
+  {
+    spec: CommandJobSpecSchema,
+    progress: Type.Optional(Progress),
+    ...ResumptionSchema.properties,
+    ...Batch.properties
+  },
+  closed
+)
 const Snapshot = Type.Object({
   paths: Type.Optional(
     Type.Array(Type.String({ maxLength: 4096, pattern: '^[^\\u0000]*$' }), { maxItems: LIMITS.snapshotPaths })

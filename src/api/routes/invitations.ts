@@ -39,13 +39,12 @@ const CodeLogin = Type.Object({
 const Login = Type.Object({ user: Type.String(), key: Type.String() })
 
 /** Invitations for volunteers, and one-time login codes. */
-export function invitationRoutes(server: Routes, { invitations, page }: Service): void {
+export function invitationRoutes(server: Routes, { invitations }: Service): void {
   const anyone = { isPublic: true, rateLimit: { max: 30 } }
   server.post(
     '/invitations',
     forAdmins('Invite volunteers: "nightshift lend INVITATION"', { body: NewInvitation }),
-    async ({ body }) =>
-      await invitations.create({ ...body, addresses: multiaddrsOf(body.addresses) }).finally(() => page.tellWorkers())
+    async ({ body }) => await invitations.create({ ...body, addresses: multiaddrsOf(body.addresses) })
   )
   server.get('/invitations', forAdmins('Invitations'), async () => ({ invitations: invitations.list() }))
   server.post(
@@ -53,7 +52,6 @@ export function invitationRoutes(server: Routes, { invitations, page }: Service)
     forAdmins('Revoke an invitation', { params: ById }),
     async ({ params: { id } }) => {
       await invitations.revoke(id)
-      page.tellWorkers()
       return { revoked: id }
     }
   )

@@ -48,8 +48,8 @@ export class JobProgress {
 }
 
 /**
- * The live block breaks long lines, so a command could not be copied from it. Reasons that quote a worker, or come from
- * a coordinator before 0.7, do not mark their commands.
+ * The live block breaks long lines, so a command could not be copied from it. Reasons that quote a worker do not
+ * mark their commands.
  */
 function needsOwnLine({ text, command }: Reason): boolean {
   return command !== undefined || text.length > MAX_INLINE_REASON_CHARS

@@ -84,7 +84,7 @@ export async function bundleNameIn(file: string): Promise<string> {
   const list = runFile('tar', ['-tzf', resolve(file), '--wildcards', '--no-wildcards-match-slash', '*/install'])
   const [name = ''] = (await list.catch(() => ({ stdout: '' }))).stdout.split('/')
   if (bundleRelease(name).version !== '') return name
-  throw new NightshiftError('NS_E_INPUT_UNREADABLE', `${file} is not a bundle of Nightshift 0.7 or later`, {
+  throw new NightshiftError('NS_E_INPUT_UNREADABLE', `${file} is not a bundle of Nightshift`, {
     remedy: '"nightshift bundle" makes one'
   })
 }

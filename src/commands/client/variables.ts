@@ -23,7 +23,7 @@ export class VariableRecorder {
     this.#code = new CommandCode(list)
   }
 
-  /** The first call writes a note even without variables, to tell this run from those of earlier releases. */
+  /** The first call writes a note even without variables, to tell this run from stored ones that have none. */
   record(tasks: readonly PlannedTask[]): void {
     const names = new Set<string>()
     for (const task of tasks)

@@ -320,8 +320,6 @@ export class RunningCommandJob {
     if (ready.isLocal && this.spec.placement === 'remote') return this.#refuse(member, undefined)
     member.hasView = ready.hasView === true
     if (ready.cpuLevel !== undefined) void this.#remote.compareCpu(member, ready.cpuLevel)
-    const obstacle = this.#remote.whyTooOld(ready)
-    if (obstacle !== undefined) return this.#refuse(member, obstacle)
     for (const { seq } of ready.holdings?.commands ?? []) member.adopted.add(seq)
     this.#scheduler.adoption.ready(member.machine, Date.now(), ready)
     if (!ready.isLocal) return

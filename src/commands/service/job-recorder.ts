@@ -20,7 +20,7 @@ import type { CommandJobRecord } from '../../service/records.ts'
 import { CommandLines } from './command-lines.ts'
 import { pausedReason, withEntry } from '../../model/job-history.ts'
 
-/** Earlier releases recorded neither start nor limits. */
+/** A stored attempt can lack its start and limits. */
 export interface RecordedAttempt extends AttemptView {
   /** its command line, which names its input */
   readonly command?: string | undefined

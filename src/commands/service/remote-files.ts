@@ -127,7 +127,7 @@ export class RemoteFiles {
   }
 
   /** Takes a worker's request for files. Returns false if it had the view until now, and has to join again. */
-  takeRequest(member: JobMember, whyNoView = 'its release is older'): boolean {
+  takeRequest(member: JobMember, whyNoView = 'it was offered no view'): boolean {
     const { machine, hasView, to } = member
     if (this.viewFor(machine.peer) !== undefined) this.#withoutView.set(machine.peer, whyNoView)
     if (hasView) to.send({ type: 'close' })
@@ -167,19 +167,6 @@ export class RemoteFiles {
       if (this.persistent === undefined) askForSnapshot()
       else void this.persistent.listSnapshot().then(snapshot => this.#useSnapshot(snapshot))
     }
-  }
-
-  /** Returns the reason if a worker's release has ignored part of the job. */
-  whyTooOld({
-    isLocal,
-    gpus,
-    hasPython,
-    hasView = false
-  }: Extract<WorkerJobMessage, { type: 'ready' }>): string | undefined {
-    if ((this.#spec.gpus ?? 0) > 0 && gpus === undefined)
-      return 'its release cannot assign GPUs; upgrade Nightshift there'
-    if (isLocal || hasView || this.#python.request === undefined || hasPython === true) return undefined
-    return 'its release cannot match your Python environment; upgrade Nightshift there'
   }
 
   /** A machine with the view runs the caller's programs, which may be built for the caller's CPU. */

@@ -99,7 +99,7 @@ export class WorkerLinks {
     try {
       const channel = await this.#directory.dial(worker.peer)
       if (channel === undefined) {
-        link.error = 'it runs an older release; upgrade Nightshift there'
+        link.error = 'it is a browser tab, which runs no commands'
         return
       }
       link.channel = channel

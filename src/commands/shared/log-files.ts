@@ -1,6 +1,6 @@
 import type { Variables } from '../../model/task.ts'
 
-// The logs of a workflow's step are committed even if it is killed. A variable names them, which older workers ignore.
+// The logs of a workflow's step are committed even if it is killed. A variable names them.
 
 const VARIABLE = 'NIGHTSHIFT_LOG_FILES'
 

@@ -149,7 +149,7 @@ export class WorkerJob {
   }
 
   async #prepare(access: FileAccess): Promise<void> {
-    const { isLocal = false, python, view } = access
+    const { isLocal = false, view } = access
     const cpuLevel = view && (await ownCpuLevel())
     try {
       await this.#openQueue(access)
@@ -157,14 +157,7 @@ export class WorkerJob {
       return this.#to.send({ type: 'refused', reason: errorMessage(error) })
     }
     const gpus = this.#gpuCount(isLocal)
-    this.#ready = {
-      type: 'ready',
-      isLocal,
-      gpus,
-      hasPython: python !== undefined,
-      hasView: view !== undefined,
-      cpuLevel
-    }
+    this.#ready = { type: 'ready', isLocal, gpus, hasView: view !== undefined, cpuLevel }
     this.#sendReady()
   }
 

@@ -1,4 +1,3 @@
-import type { BundleOffer } from '../../model/bundle.ts'
 import type { ImageLibrary } from '../../runtime/images/library.ts'
 import type { Reachability } from '../../model/machine.ts'
 import { shortPeer } from '../../model/labels.ts'
@@ -181,10 +180,6 @@ export class CoordinatorAccess {
   /** Deletes the public names and teams that match. Earnings and hours stay. */
   async eraseNames(matches: (name: string) => boolean): Promise<void> {
     await this.#io.request({ kind: 'transaction', apply: turn => eraseNames(turn, matches) })
-  }
-
-  offerBundle(bundle: BundleOffer | undefined): void {
-    this.#io.post({ kind: 'bundle', bundle })
   }
 
   sharedAddress(): SharedAddress | undefined {

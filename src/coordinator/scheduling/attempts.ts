@@ -109,7 +109,7 @@ export function endAttempt(
   const batch = job.live.batches.get(attempt.commitment?.batch?.id ?? '')
   if (batch !== undefined) batch.dirty = true
   if ((to === 'EXPIRED' && !lapses) || to === 'RECALLED')
-    turn.send(attempt.worker, { recall: { attempt: id, reason: recallReason(why) } })
+    turn.send(attempt.worker, { recall: { attempt: id, reason: why } })
   else if (to === 'REJECTED' || to === 'REVOKED')
     turn.send(attempt.worker, {
       verdict: {
@@ -124,11 +124,6 @@ export function endAttempt(
   pruneUninformative(chunk)
   if (wasLive || to === 'REJECTED') requeue(turn, job, chunk)
   turn.saveChunk(job, chunk)
-}
-
-/** Workers of earlier releases count a recall with an unknown code as unfair, and would reject the coordinator. */
-function recallReason(why: Reason): Reason {
-  return why.code === 'NOT_DETERMINISTIC' ? reason('JOB_ENDED', why.text) : why
 }
 
 /** Recalls an attempt whose chunk was decided by others. */

@@ -65,14 +65,14 @@ export function restrictionsOf(state: CoordinatorState, worker: string, now: num
   return [...bans, ...exclusions].slice(0, MAX_RESTRICTIONS)
 }
 
-/** Sends a worker its restrictions and the lab's bundle if they have changed. Earlier releases ignore the message. */
+/** Sends a worker its restrictions if they have changed. */
 export function tellRestrictions(turn: Turn, peer: string): void {
   const worker = turn.state.workers.get(peer)
   if (worker?.connected !== true) return
   const restrictions = [...restrictionsOf(turn.state, peer, turn.now)]
   if (turn.state.dismissed.has(peer)) restrictions.unshift({ reason: DISMISSAL, scope: ALL_JOBS })
-  const standing = { restrictions: restrictions.slice(0, MAX_RESTRICTIONS), bundle: turn.state.bundle }
-  const told = restrictions.length === 0 && standing.bundle === undefined ? undefined : JSON.stringify(standing)
+  const standing = { restrictions: restrictions.slice(0, MAX_RESTRICTIONS) }
+  const told = restrictions.length === 0 ? undefined : JSON.stringify(standing)
   if (told === worker.toldRestrictions) return
   worker.toldRestrictions = told
   turn.send(peer, { standing })

@@ -11,8 +11,8 @@ const NAME = 'nightshift_warm.py'
 export const WARM_HELPER_PATH = builtProgram(`static/${NAME}`)
 
 /**
- * The module to add to a warm Python app that has no copy of its own. It travels in the bundle, so that the app also
- * runs on workers that predate it.
+ * The module to add to a warm Python app that has no copy of its own. It travels in the bundle, so the app's
+ * hash covers it.
  */
 export async function warmHelperFor(manifest: Manifest, files: readonly FileRef[]): Promise<FileRef | undefined> {
   const path = posix.join(posix.dirname(manifest.entrypoint), NAME)

@@ -23,7 +23,6 @@ export const LOSSES = {
   copied: 'symlinks became copies of their targets',
   empty: 'empty directories are left out',
   links: 'links and special files in the results are left out',
-  modes: 'this coordinator is too old to keep files executable',
   unlisted: 'the input has too many executables, symlinks and empty directories to list; some lose their mode or kind'
 } as const
 

@@ -27,7 +27,7 @@ export interface LinkObserver {
  * Both ends count the bytes that they receive, and retain those they sent until these are acknowledged. On a new
  * carrier they exchange their counts and send the rest again, so that the streams above notice only a pause. Noise
  * authenticates every byte, so a wrong count can break the connection but not corrupt it. Until `retain` is called, the
- * link is an ordinary circuit, as earlier releases expect.
+ * link is an ordinary circuit.
  */
 export class Link extends AbstractMultiaddrConnection {
   #carrier: Carrier | undefined

@@ -57,7 +57,7 @@ export class CircuitResumption {
     this.#stop.abort(new Error('the node is closing'))
   }
 
-  /** Offers a ticket on a connection that this node has dialled. Earlier releases refuse the stream. */
+  /** Offers a ticket on a connection that this node has dialled. */
   offer(connection: Connection, redial: Redial): void {
     const link = linkOf(connection)
     if (link === undefined) return

@@ -17,7 +17,7 @@ const MAX_MESSAGE_BYTES = 256 * 1024
 const MAX_UNREAD_BYTES = 1024 * 1024
 /** Sending stops above `high` queued bytes and continues below `low`. */
 const SEND_QUEUE = { high: 512 * 1024, low: 128 * 1024 } as const
-/** How long to wait for the relay's STUN response. Relays of earlier releases send none. */
+/** How long to wait for the relay's STUN response. A firewall may drop it. */
 const GATHER_MS = 2000
 
 const IceText = (minLength: number) => Type.String({ minLength, maxLength: 256, pattern: '^[A-Za-z0-9+/]+$' })

@@ -2,7 +2,8 @@ import type { Connection, Stream } from '@libp2p/interface'
 import { Limiter } from '../../util/limits/limiter.ts'
 import { TokenBucket } from '../../util/limits/rate.ts'
 import { LIMITS } from '../../model/limits.ts'
-import type { Clock, Signer } from '../../model/services.ts'
+import type { Clock } from '../../model/services.ts'
+import { versionMismatch } from '../../model/versions.ts'
 import type { Hello, Message } from '../../protocol/control.ts'
 import { isPeerId } from '../../protocol/signing.ts'
 import type { ReceivedFrame } from '../../protocol/transport.ts'
@@ -12,12 +13,9 @@ import { Outbox } from './outbox.ts'
 import { connectionSubnet } from '../limits/connection-slots.ts'
 import { type HostRates, type Share, Throttle } from '../limits/host-rates.ts'
 import { PeerFault } from '../peer-faults.ts'
-import { framed, StreamReader, toError, untilClosed } from '../stream-io.ts'
-import { firstReleaseMismatch, firstReleaseRefusal, isFirstReleaseHello, versionMismatch } from './versions.ts'
+import { StreamReader, toError, untilClosed } from '../stream-io.ts'
 
 const HELLO_TIMEOUT_MS = 10_000
-/** How long the listener waits for the dialler's Hello before sending its own. */
-const DIALLER_FIRST_MS = 2000
 const CLOSE_TIMEOUT_MS = 2_000
 const READ_AHEAD_BYTES = 512 * 1024
 /** Size limit of the Hello frame, which is decoded before the peer can be throttled. */
@@ -31,7 +29,6 @@ const CLOSE_GRACE_MS = 2_000
 
 export interface SessionContext {
   readonly self: string
-  readonly sign: Signer['sign']
   readonly hello: () => Hello
   readonly clock: Clock
   /** the fraction of a peer's traffic charged to its host's untrusted rate limit, which all its keys share */
@@ -47,7 +44,7 @@ export interface SessionContext {
 }
 
 interface SessionEvents {
-  /** The peer's Hello has arrived; it may still be throttled. */
+  /** The peer's Hello has arrived; it may still be refused or throttled. */
   readonly onHello: (session: ControlSession) => void
   /** Hellos are exchanged. Return false to reject the stream, for example as a duplicate. */
   readonly onUp: (session: ControlSession) => Promise<boolean>
@@ -150,6 +147,7 @@ export class ControlSession {
     const first = await this.#exchangeHellos()
     if (first === undefined) return
     events.onHello(this)
+    await this.#requireSameVersion()
     const throttle = this.#throttle()
     const closed = AbortSignal.any([untilClosed(this.#stream, 'the peer closed its control stream'), signal])
     // Throttle first, or a peer could trigger unlimited session setups by reopening the stream.
@@ -246,32 +244,23 @@ export class ControlSession {
     })
   }
 
-  /** Returns the peer's first frame. The dialler speaks first so that the response can use a format it understands. */
+  /** Returns the peer's first frame. */
   async #exchangeHellos(): Promise<ReceivedFrame | undefined> {
-    const own = this.#context.hello()
-    let hasSentHello = false
-    const sendHello = (): void => {
-      if (hasSentHello) return
-      hasSentHello = true
-      this.send({ hello: this.#context.hello() })
-      // The peer's Hello may close the stream in this turn, and it needs ours to see why.
-      this.#outbox.flushNow()
-    }
-    if (this.connection.direction === 'outbound') sendHello()
-    const timer = setTimeout(sendHello, DIALLER_FIRST_MS)
-    const bytes = await this.#firstFrame().finally(() => clearTimeout(timer))
+    this.send({ hello: this.#context.hello() })
+    // The peer's Hello may close the stream in this turn, and it needs ours to see why.
+    this.#outbox.flushNow()
+    const bytes = await this.#firstFrame()
     if (bytes === undefined) return undefined
-    if (isFirstReleaseHello(bytes)) {
-      if (!hasSentHello) this.#stream.send(framed(firstReleaseRefusal(this.peer, this.#context)))
-      await this.#closeAfterReading()
-      throw firstReleaseMismatch()
-    }
-    sendHello()
     const first = decodeControlFrame(bytes, this.peer)
     this.#hello = helloOf(first)
-    if (own.version === this.#hello.version) return first
+    return first
+  }
+
+  async #requireSameVersion(): Promise<void> {
+    const { version } = this.#context.hello()
+    if (this.hello.version === version) return
     await this.#closeAfterReading()
-    throw versionMismatch(own.version, this.#hello.version)
+    throw new PeerFault('VERSION_MISMATCH', versionMismatch('the peer', this.hello.version, version))
   }
 
   /** Closes gracefully, so that the peer can read our Hello and detect the version mismatch too. */

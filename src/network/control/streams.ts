@@ -257,7 +257,6 @@ export class ControlStreams {
   }
 }
 
-/** False for earlier releases, which send no instance. */
 function isOtherWorkerProcess(newer: Hello, current: Hello): boolean {
   if (newer.role !== 'worker' || newer.instance === undefined || current.instance === undefined) return false
   return newer.instance !== current.instance

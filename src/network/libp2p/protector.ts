@@ -17,7 +17,7 @@ const OPENING_BYTES = 64 * 1024
  * which leaks memory per connection and fails permanently after a few thousand.
  *
  * Noise keys that were agreed under the network key prove that both sides hold it, so a second encryption of the rest
- * adds only CPU time. If both nonces are marked, it ends after `OPENING_BYTES`. Releases up to 0.4 mark none.
+ * adds only CPU time. It ends after `OPENING_BYTES`, which the mark in each nonce announces.
  */
 export function protectorOf(key: Uint8Array): Protector {
   return async (connection, signal = deadline(HANDSHAKE_MS)) => {
@@ -28,13 +28,12 @@ export function protectorOf(key: Uint8Array): Protector {
     stream.unwrap()
     const isDialler = connection.direction === 'outbound'
     const nonces = Buffer.concat(isDialler ? [own, other] : [other, own])
-    const limit = markNonce(other, key).equals(other) ? OPENING_BYTES : Infinity
     const cipherOf = (dialler: boolean) => {
       const secret = createHmac('sha256', key)
         .update(nonces)
         .update(dialler ? 'dialler' : 'listener')
         .digest()
-      return streamCipher(secret, limit)
+      return streamCipher(secret, OPENING_BYTES)
     }
     const [encrypt, decrypt] = [cipherOf(isDialler), cipherOf(!isDialler)]
     const send = connection.send.bind(connection)

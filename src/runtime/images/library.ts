@@ -371,7 +371,7 @@ async function recordsIn(store: Store): Promise<Map<string, StoredImage>> {
   return records
 }
 
-/** A job gets only the variants that it asks for, since each one excludes workers of earlier releases. */
+/** A job gets only the variants that it asks for, since each one has to be stored while it runs. */
 function withVariants({ variants = [], ...image }: Image, architectures: readonly string[] = []): Image {
   const wanted = variants.filter(({ architecture }) => architectures.includes(architecture))
   return wanted.length === 0 ? image : { ...image, variants: wanted }

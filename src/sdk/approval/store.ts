@@ -24,7 +24,7 @@ interface Approval {
   readonly granted: readonly string[]
 }
 
-/** By path. A bare identity grants full access; earlier releases know only that form, and ask again for the other. */
+/** By path. A bare identity grants full access. */
 type StoredApprovals = Record<string, string | Omit<Approval, 'path'>>
 
 const storeFile = (): string => join(configDirectory(), 'trusted-folders.json')

@@ -187,7 +187,11 @@ export class ApiClient {
     throw unexpectedResponse(`${status} to ${method} ${path}`)
   }
 
+  /** Runs before each request. */
+  protected async prepare(): Promise<void> {}
+
   async #send(method: string, path: string, message: Message = {}): Promise<IncomingMessage> {
+    await this.prepare()
     const signal = message.signal ?? this.#signal
     // Another process may have taken the port, and must not receive the token, secrets or files.
     if (hasStopped(this.#endpoint)) throw this.#unreachable('it has stopped')

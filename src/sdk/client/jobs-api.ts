@@ -4,7 +4,7 @@ import type { JobCosts } from '../../coordinator/reports/costs.ts'
 import type { Explanation } from '../../coordinator/reports/explain.ts'
 import type { JobPlan } from '../../coordinator/reports/plan.ts'
 import type { JobOutputFile } from '../../model/block.ts'
-import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
+import { NightshiftError } from '../../model/errors.ts'
 import type { ResultFileRef } from '../../model/files.ts'
 import { checkRelativePath } from '../../model/paths.ts'
 import type { AbortAfter, AssemblyChange, JobSettings, JobUpdate, JobView } from '../../model/job.ts'
@@ -13,10 +13,8 @@ import { chunkTaskId, JOB_ID_PATTERN } from '../../model/ids.ts'
 import { LIST_BUDGET_BYTES } from './response-budget.ts'
 import type { ApiClient } from './api-client.ts'
 import type { JobInput, PlanInput } from '../../api/routes/job-schemas.ts'
-import { CHANGEABLE_SETTINGS } from '../../model/job-settings.ts'
 import type { PartialResult } from '../../model/partial-result.ts'
 import type { AddedChunk, NewChunk } from '../../model/open-job.ts'
-import { ignoreCodes } from '../../util/fallible.ts'
 
 export const LIST_PAGE_SIZE = 500
 
@@ -48,8 +46,6 @@ function filesIn({ results }: Listing, withModes: boolean): readonly (ResultFile
 
 const pathOf = (id: string, rest = ''): string => `/v1/computing/jobs/${encodeURIComponent(id)}${rest}`
 
-const lacksRoute = (error: unknown): boolean => asNightshiftError(error).message.includes('has no POST /v1/')
-
 /** Job IDs end up in directory names and suggested shell commands, so they must be validated. */
 function checkId(id: unknown): void {
   if (typeof id === 'string' && JOB_ID_PATTERN.test(id)) return
@@ -77,17 +73,11 @@ export class Jobs {
 
   /** Creates and starts a job. Set `jobId` to make the request idempotent. */
   async submit(request: JobRequest): Promise<JobView> {
-    // A coordinator of 0.3 would ignore both fields, and start the job at once.
-    if ((request.after?.[0] ?? request.inputFrom) !== undefined) await this.predecessors([])
-    if ((request.reuse ?? request.config?.seed ?? request.config?.memoryMiB) !== undefined)
-      await this.#requireRoute('update')
-    if ((request.config?.open ?? request.config?.until) !== undefined) await this.#requireRoute('finish')
     return requireStarted(await this.#client.post<Reply>('/v1/computing/jobs', { ...request, run: true }))
   }
 
   /** Starts an open job, or finds the user's one of this name. */
   async open(request: JobRequest): Promise<JobView> {
-    await this.#requireRoute('finish')
     return requireStarted(await this.#client.post<Reply>('/v1/computing/jobs/open', request))
   }
 
@@ -116,14 +106,7 @@ export class Jobs {
 
   /** Checks that a job could follow these, and reports what it would wait for. */
   async predecessors(after: readonly string[]): Promise<PredecessorReport> {
-    const path = '/v1/computing/jobs/predecessors'
-    return await this.#client.post<PredecessorReport>(path, { after }).catch((cause: unknown) => {
-      if (!lacksRoute(cause)) throw cause
-      throw new NightshiftError('NS_E_USAGE', 'this coordinator cannot make a job wait for another', {
-        remedy: 'upgrade it to 0.4',
-        cause
-      })
-    })
+    return await this.#client.post('/v1/computing/jobs/predecessors', { after })
   }
 
   /** Estimates a job's cost and duration without starting it. */
@@ -189,7 +172,7 @@ export class Jobs {
 
   /**
    * Aborts a job and releases its unspent budget.
-   * @param after what the job still waits for; coordinators up to 0.6 wait for nothing
+   * @param after what the job still waits for
    */
   async abort(id: string, after?: AbortAfter): Promise<JobView> {
     await this.#client.post(pathOf(id, after === undefined ? '/abort' : `/abort?after=${after}`))
@@ -198,7 +181,6 @@ export class Jobs {
 
   /** Changes the settings of an unfinished job. */
   async update(id: string, settings: JobUpdate): Promise<JobView> {
-    if (settings.app !== undefined) await this.#requireRoute('finish')
     return requireStarted(await this.#steer(id, 'update', settings))
   }
 
@@ -212,22 +194,11 @@ export class Jobs {
   }
 
   async #steer<T>(id: string, action: string, body?: object): Promise<T> {
-    return await this.#client
-      .post<T>(pathOf(id, `/${action}`), body, this.#client.room(LIST_BUDGET_BYTES))
-      .catch((cause: unknown) => {
-        if (!lacksRoute(cause)) throw cause
-        throw new NightshiftError('NS_E_USAGE', 'this coordinator is too old for that', { remedy: 'upgrade it', cause })
-      })
-  }
-
-  /** An earlier coordinator would ignore the newer fields of a request, so ask for a route that came with those. */
-  async #requireRoute(action: 'update' | 'finish'): Promise<void> {
-    await this.#steer('j-0', action, {}).catch(ignoreCodes('NS_E_JOB_UNKNOWN'))
+    return await this.#client.post<T>(pathOf(id, `/${action}`), body, this.#client.room(LIST_BUDGET_BYTES))
   }
 
   /** Continues a failed, aborted or partial job, optionally with another app, assembler or settings. */
   async retry(id: string, app?: string, change: AssemblyChange & JobSettings = {}): Promise<JobView> {
-    if (CHANGEABLE_SETTINGS.some(name => change[name] !== undefined)) await this.#requireRoute('update')
     return requireStarted(await this.#client.post<Reply>(pathOf(id, '/retry'), { ...change, app }))
   }
 

@@ -17,7 +17,7 @@ const MIN_LINKED_BYTES = 16 * 1024 ** 2
 interface LinkedInput {
   /**
    * Registers the file with the coordinator. Returns undefined if it must be uploaded instead.
-   * @param sha256 if omitted, the coordinator hashes the file later; earlier releases require it
+   * @param sha256 if omitted, the coordinator hashes the file later
    */
   readonly register: (client: ApiClient, sha256?: string) => Promise<BlobRef | undefined>
   readonly remove: () => Promise<void>

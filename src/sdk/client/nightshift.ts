@@ -11,6 +11,7 @@ import type { MapRequest, MapSummary } from '../../commands/client/map.ts'
 import { pushBlock } from './uploads.ts'
 import { LIST_PAGE_SIZE, Jobs } from './jobs-api.ts'
 import { OpenJob } from './open-job.ts'
+import { requireSameProtocol } from './protocol-check.ts'
 
 interface Options {
   readonly signal?: AbortSignal | undefined
@@ -29,11 +30,17 @@ export class Nightshift extends ApiClient {
   /** returns a client for the same coordinator after a disconnect or restart */
   readonly reconnect: () => Promise<Nightshift>
   readonly #endpoint: Endpoint
+  readonly #unchecked: ApiClient
 
   constructor(endpoint: Endpoint, { signal, reconnect }: Options = {}) {
     super(endpoint, 'coordinator', signal)
     this.#endpoint = endpoint
+    this.#unchecked = new ApiClient(endpoint, 'coordinator', signal)
     this.reconnect = reconnect ?? (async () => this)
+  }
+
+  protected override async prepare(): Promise<void> {
+    await requireSameProtocol(this.#unchecked, this.#endpoint)
   }
 
   override within(signal: AbortSignal): Nightshift {

@@ -8,9 +8,8 @@ import type { BlockKind } from '../../model/block.ts'
 import { holdsImage, imageTools, recipeOf } from '../images.ts'
 import { sendableBlock, type SendOptions, uploadInput } from './sending.ts'
 import type { JobView } from '../../model/job.ts'
-import { LOSSES, type TreeDetails, warnOfPaths, withTreeDetails } from '../../data/engines/tree-details.ts'
+import { withTreeDetails } from '../../data/engines/tree-details.ts'
 import { openSource } from '../../data/sources/input-files.ts'
-import type { Frontend } from '../frontend.ts'
 
 const BLOCK_KINDS = ['app', 'partitioner', 'assembler'] as const
 
@@ -58,7 +57,7 @@ export async function buildJob(client: ApiClient, job: LocalJob, options: BuildO
   }
   for (const [kind, blockDir] of dirs)
     request[kind] = `sha256:${(await uploadBlock(client, blockDir, false, options.signal)).hash}`
-  return typeof input === 'string' ? await describeCodeInput(client, request, input, options.frontend) : request
+  return typeof input === 'string' ? await describeCodeInput(request, input) : request
 }
 
 /** The job that a request repeats. Its trust level and partitioner decide what is sent of the input. */
@@ -85,24 +84,11 @@ async function provideImageOf(
 }
 
 /** Tells the partitioner "code" about the modes, symlinks and empty directories of the uploaded `input`. */
-async function describeCodeInput(
-  client: ApiClient,
-  request: JobRequest,
-  input: string,
-  { warn }: Frontend
-): Promise<JobRequest> {
+async function describeCodeInput(request: JobRequest, input: string): Promise<JobRequest> {
   if (request.partitioner !== 'code' || input === '-') return request
   const uploaded = new Set(request.files?.map(({ path }) => path))
   const files = (await openSource(input)).files.filter(({ path }) => uploaded.has(path))
   const partitioner = await withTreeDetails(request.params?.partitioner ?? {}, input, files)
   if (partitioner['tree'] === undefined) return request
-  const engine = await client.get<{ readonly paramsSchema?: { readonly properties?: object } }>('/v1/dev/engines/code')
-  if ('tree' in (engine.paramsSchema?.properties ?? {}))
-    return { ...request, params: { ...request.params, partitioner } }
-  // an earlier release would refuse the parameter
-  const { executables = [], symlinks = [], emptyDirectories = [] } = partitioner['tree'] as TreeDetails
-  warnOfPaths(warn, LOSSES.modes, executables)
-  warnOfPaths(warn, LOSSES.copied, symlinks)
-  warnOfPaths(warn, LOSSES.empty, emptyDirectories)
-  return request
+  return { ...request, params: { ...request.params, partitioner } }
 }

@@ -26,7 +26,6 @@ export function placementError(job: JobView): JobError {
   }
 }
 
-/** A coordinator before 0.7 names the command only in the reason's text, which the error's message quotes. */
 function placementRemedy({ id, reason }: JobView): string {
   const command = reason?.command
   if (command?.includes('&&') === true) return `add workers, or go on as a new job: ${command}`

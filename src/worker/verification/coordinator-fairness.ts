@@ -1,4 +1,3 @@
-import { isValidOffer } from '../../model/bundle.ts'
 import { recordOf } from '../billing/accounts.ts'
 import type { Reason } from '../../model/reasons.ts'
 import type { Draw, HeartbeatAck, RevealRequest, Standing } from '../../protocol/control.ts'
@@ -66,6 +65,7 @@ export const EXCUSED = 0.05
  */
 const CAUSED_BY_USERS: readonly (string | undefined)[] = [
   'JOB_ENDED',
+  'NOT_DETERMINISTIC',
   'CHUNK_FAILED',
   'BANNED',
   'LEASES_EXPIRED',
@@ -164,8 +164,7 @@ function drawKey(coordinator: string, merkleRoot: Uint8Array): string {
 }
 
 /** Keeps a coordinator's bans and exclusions of this worker for its owner. Nothing else depends on them. */
-export function onStanding(view: CoordinatorView, { restrictions, bundle }: Standing): void {
-  view.bundle = bundle !== undefined && isValidOffer(bundle) ? bundle : undefined
+export function onStanding(view: CoordinatorView, { restrictions }: Standing): void {
   view.restrictions = restrictions.map(({ reason, scope, until }) => ({
     reason: reasonFromWire(reason),
     scope: inOneLine(scope),

@@ -3,7 +3,7 @@ import { type WorkerNoticeInput, WorkerNotices } from '../../../src/node/worker-
 
 const TODAY = { earned: '0', accepted: 0, rejected: 0 }
 const SEEN: WorkerNoticeInput = {
-  status: { state: 'ready', coordinators: [], today: TODAY },
+  status: { state: 'ready', coordinators: [], coordinatorNames: {}, today: TODAY },
   unreached: [{ addresses: ['/ip4/192.0.2.7/tcp/4001'], since: 0, why: 'nothing listens there' }],
   searches: true
 }

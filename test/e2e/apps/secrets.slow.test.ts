@@ -13,6 +13,7 @@ import { createLogger } from '../../../src/util/logger.ts'
 import { argumentsWith } from '../../support/arguments.ts'
 import { Api, ended, type StartedNode, startNode } from '../../support/nodes.ts'
 import { pushPython } from '../../support/push.ts'
+import { PROTOCOL_VERSION } from '../../../src/model/versions.ts'
 
 const run = promisify(execFile)
 
@@ -144,7 +145,7 @@ describe.runIf(process.platform === 'linux')('an app that is given secrets', () 
       mdns: false,
       profile: 'local',
       role: 'worker',
-      hello: () => ({ version: 1, role: 'worker', agent: 'test' }),
+      hello: () => ({ version: PROTOCOL_VERSION, role: 'worker', agent: 'test' }),
       blobs,
       authorize: () => false,
       events: { onPeerUp: up.resolve, onPeerDown: () => undefined, onFrame: () => undefined },

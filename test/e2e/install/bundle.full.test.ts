@@ -80,6 +80,8 @@ describe.runIf(await canBrowse('chromium', 'curl'))('a volunteer without root or
     await until(async () => (await status()).upgrades?.length === 1)
     expect((await status()).upgrades).toMatchObject([{ version: LATER, lines: [] }])
     await machines.output('later/nightshift page download "$(later/nightshift bundle)"')
+    await machines.kill('coordinator')
+    await lab.startCoordinator('later/nightshift')
     await until(async () => (await status()).upgrades?.[0]?.lines.length === 2)
     const [download = '', restart = ''] = (await status()).upgrades?.[0]?.lines ?? []
     expect(await succeed(`${COMMAND} status`)).toContain(download)

@@ -1,8 +1,7 @@
 import { describe, expect, it } from 'vitest'
-import { framed, StreamReader } from '../../../src/network/stream-io.ts'
 import type { Message } from '../../../src/protocol/control.ts'
 import { type LogLine, messagesOf, startNode, startPair, type TestNode, until } from '../support/nodes.ts'
-import { rawPeer } from '../support/raw-peer.ts'
+import { PROTOCOL_VERSION } from '../../../src/model/versions.ts'
 
 const bid = (round: number): Message => ({
   bid: { jobId: 'j-aaaaaaaaaaaaaaaa', round, price: 7n, slots: 1, validForMs: 1000 }
@@ -11,7 +10,7 @@ const bid = (round: number): Message => ({
 describe('control stream', () => {
   it('reports each peer to the other with its Hello', async () => {
     const { a, b } = await startPair()
-    expect(a.ups[0]).toMatchObject({ peer: b.transport.self, hello: { role: 'worker', version: 1 } })
+    expect(a.ups[0]).toMatchObject({ peer: b.transport.self, hello: { role: 'worker', version: PROTOCOL_VERSION } })
     expect(b.ups[0]).toMatchObject({ peer: a.transport.self, hello: { role: 'coordinator' } })
     expect(a.transport.peers()).toEqual([b.transport.self])
   })
@@ -135,7 +134,7 @@ describe('control stream', () => {
   })
 
   it('rejects a peer of another version without a ban, and both learn why', async () => {
-    const a = await startNode({ version: 5 })
+    const a = await startNode({ version: PROTOCOL_VERSION + 1 })
     const b = await startNode({ peers: [a.address] })
     const refusals = (node: TestNode): LogLine[] => node.log.filter(({ about }) => about.reason === 'VERSION_MISMATCH')
     await until(() => refusals(a).length >= 4 && refusals(b).length >= 4)
@@ -143,22 +142,10 @@ describe('control stream', () => {
       Math.abs(refusals(a).length - refusals(b).length),
       'one of them broke off without a word'
     ).toBeLessThanOrEqual(1)
-    expect(refusals(a)[0]?.text).toContain('the peer speaks version 1, this node 5: upgrade Nightshift on the peer')
-    expect(refusals(b)[0]?.text).toContain('the peer speaks version 5, this node 1: upgrade Nightshift on this machine')
+    expect(refusals(a)[0]?.text).toContain('upgrade Nightshift on the peer')
+    expect(refusals(b)[0]?.text).toContain('upgrade Nightshift on this machine')
     expect([...refusals(a), ...refusals(b)].filter(({ about }) => about.banned !== false)).toEqual([])
     expect([...a.ups, ...b.ups]).toEqual([])
-  })
-
-  it('answers a peer of the first release in its own encoding, without a ban', async () => {
-    const a = await startNode()
-    const stream = await (await rawPeer()).open(a)
-    // hello { version: 1, minVersion: 1, role: "worker" }
-    stream.send(framed(Buffer.from('0a0e0a0c080110011a06776f726b6572', 'hex')))
-    // hello { version: 2, minVersion: 2 }, and a signature
-    expect(Buffer.from((await new StreamReader(stream).readMessage(1000)) ?? []).toString('hex')).toMatch(
-      /^0a060a04080210021240.{128}$/
-    )
-    await until(() => a.log.some(({ about }) => about.reason === 'VERSION_MISMATCH' && about.banned === false))
   })
 
   it('delivers no event before the caller has the transport', async () => {

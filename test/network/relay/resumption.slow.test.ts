@@ -66,7 +66,7 @@ describe('a relayed connection', () => {
     await until(() => worker.downs.length === 1 && coordinator.downs.length === 1)
   })
 
-  it('ends with its circuit if the peer is of an earlier release', async () => {
+  it('ends with its circuit if the peer takes no ticket', async () => {
     const { relay, far, address } = await behindRelay()
     await far.node.unhandle(RESUME_PROTOCOL)
     const near = await rawPeer()

@@ -8,6 +8,7 @@ import type { Hello, Message } from '../../../src/protocol/control.ts'
 import type { ReceivedFrame, Transport } from '../../../src/protocol/transport.ts'
 import type { Logger } from '../../../src/util/logger.ts'
 import { memoryBlobs } from './memory-blobs.ts'
+import { PROTOCOL_VERSION } from '../../../src/model/versions.ts'
 
 export interface LogLine {
   readonly level: string
@@ -53,7 +54,7 @@ export async function startNode(options: Partial<TransportOptions> & { version?:
     mdns: false,
     profile: 'local',
     role,
-    hello: () => hello({ version: options.version ?? 1, role }),
+    hello: () => hello({ version: options.version ?? PROTOCOL_VERSION, role }),
     blobs,
     authorize: () => true,
     events: {
@@ -85,7 +86,7 @@ export async function startPair(): Promise<{ a: TestNode; b: TestNode }> {
 }
 
 export function hello(about: Partial<Hello> = {}): Hello {
-  return { version: 1, role: 'worker', agent: 'test', ...about }
+  return { version: PROTOCOL_VERSION, role: 'worker', agent: 'test', ...about }
 }
 
 export async function until(condition: () => boolean, timeout = 60_000): Promise<void> {

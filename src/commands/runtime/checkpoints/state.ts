@@ -16,7 +16,7 @@ import type { View } from '../view.ts'
 const FILES = 'files'
 const OUTPUTS = 'outputs'
 const ACCESSES = 'accesses.json'
-/** Names an output. Release 0.4 saved none, and warns when it finds this. */
+/** In a stored checkpoint without outputs: names one that the task had written. */
 const OMITTED = 'omitted'
 const STREAMS = ['stdout', 'stderr'] as const
 
@@ -62,8 +62,6 @@ export async function copyState(
   root: string
 ): Promise<void> {
   mkdirSync(root)
-  const named = outputs.find(({ stats }) => !stats.isDirectory())
-  if (named !== undefined) writeFileSync(join(root, OMITTED), named.path)
   writeFileSync(join(root, ACCESSES), JSON.stringify(accesses))
   for (const stream of STREAMS) {
     const { content } = output[stream]
