@@ -1,4 +1,3 @@
-import { isDeepStrictEqual } from 'node:util'
 import type { JobAccess } from '../coordinator/access/jobs.ts'
 import type { OpenJobAccess } from '../coordinator/access/open-jobs.ts'
 import { type AuthorizationCheck, inputNotUploaded } from '../coordinator/io/submit.ts'
@@ -10,6 +9,7 @@ import type { ContentRights } from './content-rights.ts'
 import type { JobList } from './job-list.ts'
 import { type Orders, requireOwn } from './orders.ts'
 import type { User } from './records.ts'
+import { differencesFrom } from './reopening.ts'
 import type { OrderChange, OrderedJob } from './stored-order.ts'
 
 interface Context {
@@ -32,7 +32,7 @@ export class OpenJobs {
 
   /**
    * Finds the user's latest open job of this name, in any state, or starts one.
-   * @throws NS_E_CONFIG if that job has never had this app, or has other parameters
+   * @throws NS_E_CONFIG if that job differs from the request
    */
   async open(user: User, wanted: OrderChange, requireRight: AuthorizationCheck): Promise<OrderedJob> {
     const { jobs, list, orders } = this.#context
@@ -47,15 +47,17 @@ export class OpenJobs {
       const request = { ...wanted, config: { ...wanted.config, open: true } }
       if (found === undefined) return await orders.create(user, request, { startsNow: true, requireRight })
       const existing = list.get(user, found.id)
-      const { app, params } = await orders.resolve(user, request)
-      const apps = [found.spec, ...(found.spec.earlier ?? [])].map(({ app: { hash } }) => `sha256:${hash}`)
+      const resolved = await orders.resolve(user, request)
       const anew = `to start anew, choose another name, or end this job and run "nightshift job remove ${found.id}"`
-      if (!apps.includes(app))
+      if (resolved.submission.app !== `sha256:${found.spec.app.hash}`)
         throw new NightshiftError('NS_E_CONFIG', `the job "${name}" exists, and runs another app`, {
           remedy: `"nightshift job update ${found.id} --app APP" changes it; ${anew}`
         })
-      if (!isDeepStrictEqual({ ...params.app }, { ...existing.order.params.app }))
-        throw new NightshiftError('NS_E_CONFIG', `the job "${name}" exists, with other parameters`, { remedy: anew })
+      const differences = differencesFrom(found, existing.order, resolved)
+      if (differences.length > 0)
+        throw new NightshiftError('NS_E_CONFIG', `the job "${name}" exists, and has ${differences.join(', ')}`, {
+          remedy: `ask for the job as it is, or change it with "nightshift job update ${found.id}"; ${anew}`
+        })
       return existing
     })
   }

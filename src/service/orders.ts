@@ -34,6 +34,7 @@ import type { Templates } from './templates.ts'
 import type { Uploads } from './uploads.ts'
 import { pick } from '../util/pick.ts'
 import { CHANGEABLE_SETTINGS } from '../model/job-settings.ts'
+import type { OpenRequest } from './reopening.ts'
 import { reusedJobId, withReusedJob } from './reuse.ts'
 import { COMPARISON_SETTINGS } from '../model/job-comparison.ts'
 import type { AbortAfter } from '../model/job.ts'
@@ -126,9 +127,9 @@ export class Orders {
   }
 
   /** What a job would run, with its template applied and its blocks pinned. */
-  async resolve(user: User, wanted: OrderChange): Promise<Pick<Order, 'app' | 'params'>> {
-    const { app, params } = await this.#orderOf(user, wanted, newJobId(this.#context.random))
-    return { app: await this.#context.catalog.resolve(user, app, 'app'), params }
+  async resolve(user: User, wanted: OrderChange): Promise<OpenRequest> {
+    const order = await this.#orderOf(user, wanted, newJobId(this.#context.random))
+    return { order, submission: await this.#requestOf(order) }
   }
 
   /** Estimates a draft's cost and duration. */

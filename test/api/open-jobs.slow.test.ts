@@ -111,6 +111,28 @@ describe('an open job', () => {
     expect(await job.wait()).toMatchObject({ outputs: 0, leftOut: { count: 1, ranges: [[0, 0]] } })
   })
 
+  it('is found again only by a request for the same job', async () => {
+    const same = { name: 'same', app, config: { replicas: 1, budget: '5', seed: 7, tolerance: 0.1 } }
+    const job = await ada.open(same)
+    const withConfig = (config: RunRequest['config']) => ({ ...same, config: { ...same.config, ...config } })
+    const others = [
+      ...[{ trust: 'local' } as const, { replicas: 2 }, { budget: '6' }, { taskTimeout: 9 }, { seed: 8 }].map(
+        withConfig
+      ),
+      withConfig({ tolerance: undefined }),
+      { ...same, assembler: 'concat' },
+      { ...same, input: Buffer.from('more') }
+    ]
+    for (const other of others) await expect(ada.open(other)).rejects.toMatchObject({ code: 'NS_E_CONFIG' })
+    expect((await ada.open(withConfig({ trust: 'open' }))).id).toBe(job.id)
+    await job.update({ budget: '6', app: newApp })
+    await expect(ada.open(withConfig({ budget: '6' }))).rejects.toMatchObject({ code: 'NS_E_CONFIG' })
+    await expect(ada.open({ ...same, app: newApp })).rejects.toMatchObject({ code: 'NS_E_CONFIG' })
+    for (const budget of ['6', undefined])
+      expect((await ada.open({ ...withConfig({ budget }), app: newApp })).id).toBe(job.id)
+    await job.abort()
+  })
+
   it("is hidden from other members, who cannot add the owner's content either", async () => {
     const job = await owner.open({ name: 'private', app, input: Buffer.from('secret'), config: { replicas: 1 } })
     const [file] = (await job.next())?.files ?? []
