@@ -12,6 +12,7 @@ import {
 import { nodeIsRunning } from '../cluster/node-process.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { counted, shortPeer } from '../model/labels.ts'
+import { chooseCoordinator } from '../sdk/client/chosen-coordinator.ts'
 import { clusterDirectory } from '../util/paths.ts'
 import { defineChaos } from './cluster-chaos.ts'
 import { addCommand, parseNonNegativeInt, type Run, integerInRange } from './options.ts'
@@ -60,6 +61,8 @@ export async function up(command: ClusterUpCommand): Promise<void> {
   else if (!(await nodeIsRunning(before.coordinator)))
     say(`starting the cluster again, with its jobs and its ledger: ${nodes}`)
   await warnIfUnsandboxed(TERMINAL)
+  // also if it runs already
+  if (dir === resolve(clusterDirectory())) await chooseCoordinator('cluster')
   const { workers, coordinator } = await clusterUp({ dir, ...size })
   const columns: Columns<(typeof workers)[number]> = {
     worker: row => shortPeer(row.peerId),

@@ -1,4 +1,5 @@
 import { type Command, InvalidArgumentError } from 'commander'
+import { chooseCoordinator } from '../sdk/client/chosen-coordinator.ts'
 import { findCoordinator } from '../sdk/client/connect.ts'
 import {
   newJoinCode,
@@ -101,6 +102,7 @@ async function up(command: UpCommand): Promise<void> {
     )
     return
   }
+  await chooseCoordinator('own')
   await startUnlessInterrupted(command, hasWorker)
   const relayProblem = await awaitRelay()
   if (relayProblem !== undefined) say(`${relayProblem.message}\n  what to do: ${relayProblem.remedy}`)
@@ -120,7 +122,7 @@ async function up(command: UpCommand): Promise<void> {
       ? workerLine(status)
       : 'the coordinator runs without a worker: "nightshift pool add slurm" gets workers from Slurm',
     ownOnly !== true &&
-      '  its coordinator has run before and stays open to untrusted workers: "--trust private" excludes them',
+      '  its coordinator has run before and stays open to its volunteers: "--trust private" excludes them',
     '',
     ...nextMachineLines(join),
     isLocalOnly && '  (from another network: first "nightshift up --address HOST:PORT" or "--relay HOST:PORT")',

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 from urllib.parse import quote
 
-from ._endpoint import Endpoint, find_local, find_login
+from ._endpoint import Endpoint, find_chosen, find_local
 from ._errors import NightshiftError
 from ._http import STREAM_TIMEOUT_S, Http
 from ._job_inputs import CONTENT, StrPath, data_location, prepare_directories, upload_input
@@ -31,18 +31,12 @@ GIT_NAME = re.compile(r"(?:^|(?<=/))(HEAD(?![. ]*/)|\.git)(?=[. ]*($|/))", re.IG
 
 
 def connect(url: str | None = None, key: str | None = None, *, ca: str | None = None) -> Client:
-    """Connects to the coordinator at `url`. Defaults to the local one, then to the one of `nightshift login`.
+    """Connects to the coordinator at `url`. Defaults to the one that `nightshift up` or `login` chose last.
 
     `ca` is the PEM text of a self-signed certificate.
     """
     if url is None and key is None:
-        try:
-            return Client(find_local())
-        except NightshiftError as error:
-            login = find_login() if error.code == "NS_E_NO_COORDINATOR" else None
-            if login is None:
-                raise
-            return Client(login)
+        return Client(find_chosen())
     if not re.match(r"https?://", url or "") or not re.fullmatch(r"\s*[!-~]+\s*", key or ""):
         remedy = '"nightshift key create NAME" prints both'
         raise NightshiftError("NS_E_USAGE", "connect() needs both an http or https URL and a key, or neither", remedy)

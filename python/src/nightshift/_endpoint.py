@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shlex
 import socket
 import stat
 import sys
@@ -42,18 +43,54 @@ class Endpoint:
         return False
 
 
+def find_chosen() -> Endpoint:
+    """The coordinator that `up`, `cluster up` or `login` chose last. One that is down is never replaced by another."""
+    choice = _read_choice()
+    if choice == "login" and (login := _find_login()):
+        return login
+    has_local = any((path / name).exists() for path in _candidate_dirs() for name in ("identity.key", "api.json"))
+    if choice is None and not has_local and (login := _find_login()):
+        return login
+    return find_local()
+
+
 def find_local(data_dir: str | os.PathLike[str] | None = None) -> Endpoint:
     """The user's running coordinator on this machine. Raises NS_E_NO_COORDINATOR."""
-    for directory in _coordinator_dirs() if data_dir is None else [Path(data_dir)]:
+    directories = _candidate_dirs() if data_dir is None else [Path(data_dir)]
+    for directory in directories:
         endpoint = _read_endpoint(directory.absolute(), is_local=True)
         if endpoint is not None and not endpoint.has_stopped():
             return endpoint
-    raise NightshiftError(
-        "NS_E_NO_COORDINATOR", f"no coordinator runs on {data_dir or 'this machine'}", 'start one with "nightshift up"'
-    )
+    remedy = f'start it with "{_start_command(directories[-1])}"'
+    raise NightshiftError("NS_E_NO_COORDINATOR", f"no coordinator runs on {data_dir or 'this machine'}", remedy)
 
 
-def find_login() -> Endpoint | None:
+def _start_command(directory: Path) -> str:
+    cluster, own = _coordinator_dirs()
+    commands = {cluster.absolute(): "nightshift cluster up", own.absolute(): "nightshift up"}
+    return commands.get(directory.absolute(), f"nightshift coordinator --data {shlex.quote(str(directory))}")
+
+
+def _read_choice() -> str | None:
+    cluster, own = _coordinator_dirs()
+    choice = _read_text(own.parent / "chosen-coordinator")
+    if choice == "cluster" and not cluster.exists():
+        return "own"
+    return choice if choice in ("own", "cluster", "login") else None
+
+
+def _candidate_dirs() -> list[Path]:
+    cluster, own = _coordinator_dirs()
+    match _read_choice():
+        case "own":
+            return [own]
+        case "cluster":
+            return [cluster]
+        case _:
+            return [cluster, own]
+
+
+def _find_login() -> Endpoint | None:
     """The coordinator that `nightshift login` has saved."""
     directory = os.environ.get("NIGHTSHIFT_CONFIG") or _user_dir("XDG_CONFIG_HOME", ".config", "Preferences")
     return _read_endpoint(Path(directory), is_local=False)
@@ -69,14 +106,15 @@ def _user_dir(variable: str, linux: str, macos: str) -> Path:
     return Path(parent, "nightshift")
 
 
-def _coordinator_dirs() -> list[Path]:
+def _coordinator_dirs() -> tuple[Path, Path]:
+    """Those of the test cluster and of this machine's own coordinator."""
     default = _user_dir("XDG_DATA_HOME", ".local/share", "Application Support")
     # Machines that share a home directory each have their own below hosts/.
     host = default / "hosts" / re.sub(r"[^\w.-]|^\.", "_", socket.gethostname(), flags=re.ASCII)
     machine = host if os.path.exists(host) else default
     data = Path(os.environ.get("NIGHTSHIFT_DATA") or default)
     cluster = Path(os.environ.get("NIGHTSHIFT_CLUSTER") or machine / "cluster")
-    return [cluster / "coordinator", (machine if data == default else data) / "coordinator"]
+    return cluster / "coordinator", (machine if data == default else data) / "coordinator"
 
 
 def _read_endpoint(directory: Path, *, is_local: bool) -> Endpoint | None:

@@ -4,6 +4,7 @@ import { runningNode, startBackgroundNode } from '../../cluster/node-process.ts'
 import { ensurePrivateDirectory } from '../../fs/private-directory.ts'
 import { privateCoordinatorError } from '../../model/invitation.ts'
 import { readOwnCluster } from '../../node/own-cluster.ts'
+import { chooseCoordinator } from '../../sdk/client/chosen-coordinator.ts'
 import { findCoordinator, ifCoordinatorRunning } from '../../sdk/client/connect.ts'
 import type { Nightshift } from '../../sdk/client/nightshift.ts'
 import type { InvitationView } from '../../service/invitations.ts'
@@ -98,6 +99,7 @@ async function coordinatorToInviteTo(command: InviteCommand): Promise<Nightshift
   if (isRunning) return await findCoordinator(dataDir)
   await ensurePrivateDirectory(dataDir)
   await startBackgroundNode('coordinator', dataDir)
+  if (data === undefined && found === undefined) await chooseCoordinator('own')
   const stop = data === undefined ? 'nightshift down' : `nightshift down --data ${quoted(data)}`
   say(`started a public coordinator in the background; "${stop}" stops it`)
   return await findCoordinator(dataDir)

@@ -1,6 +1,7 @@
 import { mkdir } from 'node:fs/promises'
 import type { Command } from 'commander'
 import { ApiClient } from '../../sdk/client/api-client.ts'
+import { chooseCoordinator } from '../../sdk/client/chosen-coordinator.ts'
 import { connect, findCoordinator, hasLocalCoordinator } from '../../sdk/client/connect.ts'
 import { type Endpoint, endpointFile, readLogin } from '../../api/endpoint.ts'
 import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
@@ -20,7 +21,10 @@ const DEFAULT_PORT = 4800
 export function define(command: Command, run: Run): void {
   if (command.name() === 'logout') return void withOutput(command).action(run(logout))
   withOutput(command)
-    .argument('[address]', 'an invitation, a login code (- reads it from stdin), or an address like https://host:4800')
+    .argument(
+      '[address]',
+      'an invitation, a login code (- reads it from stdin), or an address like https://host:4800; default: the last login'
+    )
     .option('--ca <file>', 'CA certificate to trust, for a self-signed coordinator')
     .option('--key-file <file>', 'read the API key from this file; default: prompt or stdin')
   if (command.name() === 'auth') return void command.action(run(auth))
@@ -42,8 +46,10 @@ interface LoginCommand extends CommandOptions {
 
 async function loginOrNewCode(target: string | undefined, command: LoginCommand): Promise<void> {
   if (command.new === true && target === undefined) return await printLoginCode(command)
-  if (target !== undefined && (command.new ?? command.user ?? command.address) === undefined)
-    return await login(target, command)
+  const isLogin = (command.new ?? command.user ?? command.address) === undefined
+  if (isLogin && target !== undefined) return await login(target, command)
+  const last = isLogin && (command.keyFile ?? command.ca) === undefined ? await readLogin() : undefined
+  if (last !== undefined) return await saveLogin(last, command, false)
   throw new NightshiftError('NS_E_USAGE', 'login takes an invitation, a code or an address; or else --new', {
     remedy: '"nightshift login --new" on the coordinator\'s machine prints a code, and the command to use it with'
   })
@@ -101,12 +107,13 @@ export async function saveLogin(endpoint: Endpoint, command: CommandOptions, isL
   const dir = configDirectory()
   await mkdir(dir, { recursive: true, mode: 0o700 })
   await replaceFile(endpointFile(dir), JSON.stringify(endpoint))
+  await chooseCoordinator('login')
   printResult(
     command.output,
     { url: client.url, user },
     `logged in to ${client.label} as ${user}`,
-    '  commands go there while no coordinator runs on this machine; "nightshift logout" ends that',
-    (await hasLocalCoordinator()) && '  one runs here now: "nightshift down" stops it',
+    '  commands go there until "nightshift logout" or "nightshift up"',
+    (await hasLocalCoordinator()) && '  the coordinator of this machine goes on running; --data DIR reaches it',
     isLender && '  jobs are paid from your earnings: "nightshift wallet balance" shows them'
   )
 }

@@ -12,6 +12,7 @@ import { STREAM_HEARTBEAT_MS } from '../../api/streaming-response.ts'
 import { type Endpoint, hasStopped } from '../../api/endpoint.ts'
 import { openPeerSocket } from './peer-sockets.ts'
 import { RESPONSE_BUDGET_BYTES, ResponseBudget } from './response-budget.ts'
+import { startCommandOf } from './chosen-coordinator.ts'
 import { isObject, tryParseJson } from '../../util/json.ts'
 
 interface Message {
@@ -228,10 +229,12 @@ export class ApiClient {
         }
       )
     const resumed = this.#role === 'coordinator' ? 'its jobs will resume' : 'it will resume its work'
+    const { dataDir } = this.#endpoint
+    const how = this.#role === 'coordinator' && dataDir !== undefined ? ` with "${startCommandOf(dataDir)}"` : ''
     return new NightshiftError(
       this.#role === 'worker' ? 'NS_E_NO_WORKER' : 'NS_E_NO_COORDINATOR',
       `the ${this.#role} at ${this.#endpoint.url} does not answer: ${why}`,
-      { remedy: `start it again; ${resumed}`, cause }
+      { remedy: `start it again${how}; ${resumed}`, cause }
     )
   }
 }

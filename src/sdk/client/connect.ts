@@ -1,16 +1,17 @@
 import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
-import { clusterDirectory, dataDirectory, homeSharing } from '../../util/paths.ts'
-import { hasStopped, readEndpoint, readLogin } from '../../api/endpoint.ts'
+import { dataDirectory, homeSharing } from '../../util/paths.ts'
+import { type Endpoint, hasStopped, readEndpoint, readLogin } from '../../api/endpoint.ts'
 import { Nightshift } from './nightshift.ts'
 import { ApiClient } from './api-client.ts'
+import { clusterCoordinatorDir, readChoice, startCommandOf } from './chosen-coordinator.ts'
 import type { Frontend } from '../frontend.ts'
 import { ignoreCodes } from '../../util/fallible.ts'
 
 /** Data directories of local coordinators in lookup order: the local cluster's, then the default. */
 export function localCoordinatorDirs(): readonly string[] {
-  return [join(clusterDirectory(), 'coordinator'), dataDirectory('coordinator')]
+  return [clusterCoordinatorDir(), dataDirectory('coordinator')]
 }
 
 /** Connection details of a remote coordinator. */
@@ -24,7 +25,7 @@ export interface Address {
 }
 
 /**
- * Connects to the coordinator at `at`. Defaults to the local one, then to the one the user has logged in to.
+ * Connects to the coordinator at `at`. Defaults to the one that `up`, `cluster up` or `login` chose last.
  * @throws NS_E_NO_COORDINATOR if there is none
  */
 export async function connect(at?: Address): Promise<Nightshift> {
@@ -35,34 +36,50 @@ export async function connect(at?: Address): Promise<Nightshift> {
   return new Nightshift({ url, token: key.trim(), ...(ca === undefined ? {} : { ca }) })
 }
 
-/** @param dataDir restricts the search to the local coordinator with this data directory */
+/**
+ * @param dataDir selects the local coordinator with this data directory; default: the one that the user chose last
+ * @throws NS_E_NO_COORDINATOR if it does not run
+ */
 export async function findCoordinator(dataDir?: string): Promise<Nightshift> {
-  const dirs = dataDir === undefined ? localCoordinatorDirs() : [dataDir]
-  const all = await Promise.all(dirs.map(async dir => ({ dir, endpoint: await readEndpoint(dir) })))
-  const found = all.flatMap(({ dir, endpoint }) => (endpoint === undefined ? [] : [{ dir, endpoint }]))
-  // The stale endpoint of a killed coordinator must not shadow a running one.
-  const one = found.find(({ endpoint }) => !hasStopped(endpoint)) ?? found[0]
-  if (one !== undefined)
-    return new Nightshift(
-      { ...one.endpoint, dataDir: resolve(one.dir) },
-      { reconnect: async () => await reconnectLocal(one.dir) }
-    )
-  const login = dataDir === undefined ? await readLogin() : undefined
+  if (dataDir !== undefined) return (await findLocal([dataDir])) ?? throwStopped(dataDir)
+  const choice = await readChoice()
+  const login = choice === 'own' || choice === 'cluster' ? undefined : await readLogin()
+  if (choice === 'login' && login !== undefined) return new Nightshift(login)
+  let dirs = localCoordinatorDirs()
+  if (choice === 'own') dirs = [dataDirectory('coordinator')]
+  if (choice === 'cluster') dirs = [clusterCoordinatorDir()]
+  const local = await findLocal(dirs)
+  if (local !== undefined) return local
+  const stopped = dirs.find(dir => existsSync(join(dir, 'identity.key')))
+  if (stopped !== undefined) throwStopped(stopped, await readLogin().catch(() => undefined))
   if (login !== undefined) return new Nightshift(login)
-  if (dataDir === undefined && homeSharing() !== 'none') {
+  if (homeSharing() !== 'none') {
     const { coordinatorOnOtherHost, wrongHost } = await import('../../node/other-hosts.ts')
     const other = await coordinatorOnOtherHost()
     if (other !== undefined) throw wrongHost(other)
   }
-  throw new NightshiftError(
-    'NS_E_NO_COORDINATOR',
-    dataDir === undefined ? 'no coordinator runs on this machine' : `no coordinator runs on ${dataDir}`,
-    {
-      remedy:
-        'start one with "nightshift up" or "nightshift coordinator", or use that of another machine ' +
-        'with "nightshift login"; "nightshift job run --local-cluster 3 …" needs none'
-    }
-  )
+  throw new NightshiftError('NS_E_NO_COORDINATOR', 'no coordinator runs on this machine', {
+    remedy:
+      'start one with "nightshift up" or "nightshift coordinator", or use that of another machine ' +
+      'with "nightshift login"; "nightshift job run --local-cluster 3 …" needs none'
+  })
+}
+
+async function findLocal(dirs: readonly string[]): Promise<Nightshift | undefined> {
+  const all = await Promise.all(dirs.map(async dir => ({ dir, endpoint: await readEndpoint(dir) })))
+  const found = all.flatMap(({ dir, endpoint }) => (endpoint === undefined ? [] : [{ dir, endpoint }]))
+  // The stale endpoint of a killed coordinator must not shadow a running one.
+  const one = found.find(({ endpoint }) => !hasStopped(endpoint)) ?? found[0]
+  if (one === undefined) return undefined
+  const reconnect = async (): Promise<Nightshift> => await reconnectLocal(one.dir)
+  return new Nightshift({ ...one.endpoint, dataDir: resolve(one.dir) }, { reconnect })
+}
+
+function throwStopped(dataDir: string, login?: Endpoint): never {
+  const other = login === undefined ? '' : `, or go back to ${new ApiClient(login).label} with "nightshift login"`
+  throw new NightshiftError('NS_E_NO_COORDINATOR', `no coordinator runs on ${dataDir}`, {
+    remedy: `start it with "${startCommandOf(dataDir)}"${other}`
+  })
 }
 
 /** Reconnects after a restart, which changes the token. */
@@ -100,7 +117,7 @@ export async function hasLocalCoordinator(): Promise<boolean> {
   return false
 }
 
-/** Warns that data is leaving this machine: a stored login applies whenever no local coordinator is running. */
+/** Says that data is leaving this machine. */
 export function noteRemoteCoordinator(frontend: Frontend, { isElsewhere, label }: ApiClient): void {
   if (isElsewhere) frontend.say(`this goes to ${label}, where you are logged in`)
 }
