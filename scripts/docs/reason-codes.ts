@@ -51,6 +51,10 @@ export const REASONS: Readonly<Record<ReasonCode, Explanation>> = {
     'The job requires proven workers, and this one has too few verified results for the app.',
     'Submit with `--trust open`, so that workers can build a reputation.'
   ],
+  NOT_INVITED: [
+    'The coordinator takes only workers that were let in, and this one has no valid invitation.',
+    'Run `lend INVITATION`, or have the operator run `node admit PEER`.'
+  ],
   DISMISSED: ["The coordinator's operator dismissed the worker.", 'Undo it with `node dismiss PEER --remove`.'],
   DISTRUSTED: ["The job's owner named the worker with `--distrust`.", 'It still gets the chunks of other jobs.'],
   BANNED: [
@@ -133,7 +137,7 @@ export const REASONS: Readonly<Record<ReasonCode, Explanation>> = {
     'Run an unmodified coordinator.'
   ],
 
-  NO_WORKERS: ['No worker is connected.', 'Run `up`, or `worker --peer ADDRESS` with the address from `status`.'],
+  NO_WORKERS: ['No worker is connected.', 'Run `up` or `invite`. `node admit` lists workers that were refused.'],
   NO_MATCHING_WORKER: [
     'Too few connected workers are eligible to run and verify the job.',
     "`job explain` shows each worker's reason."

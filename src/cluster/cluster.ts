@@ -167,9 +167,12 @@ export async function startCluster(options: ClusterOptions, before?: Cluster): P
     return node
   }
   try {
-    const own = await ownMachines(options)
+    const machines = await createIdentities(options)
+    // with a malicious worker the point is to exercise verification, so all stay untrusted
+    const own = options.liars > 0 ? [] : machines
     const coordinator = await start('coordinator', [
       'coordinator',
+      ...machines.flatMap(({ peer }) => ['--admitted', peer]),
       ...own.flatMap(({ peer, dataDir }) => ['--own', peer, '--beside', `${peer}=${dataDir}`])
     ])
     // Only now, so that the old workers survive a failed coordinator start.
@@ -196,24 +199,21 @@ export async function startCluster(options: ClusterOptions, before?: Cluster): P
   }
 }
 
-/**
- * Creates the workers' identities up front, so that the coordinator can start with them as own workers. With a
- * malicious worker the point is to exercise verification, so all stay untrusted.
- */
-async function ownMachines(options: ClusterOptions): Promise<readonly ColocatedNode[]> {
-  if (options.liars > 0) return []
-  const { loadIdentity } = await import('../network/identity.ts')
+/** Creates the workers' identities up front, so that the coordinator lets in these and no others. */
+async function createIdentities(options: ClusterOptions): Promise<readonly ColocatedNode[]> {
   const dirs = planWorkerPools(options).flatMap(pool =>
     pool.count === 1
       ? [join(options.dir, dirOf(pool))]
       : Array.from({ length: pool.count }, (_, i) => poolWorkerDir(join(options.dir, dirOf(pool)), i))
   )
-  return await Promise.all(
-    dirs.map(async dataDir => {
-      await mkdir(dataDir, { recursive: true, mode: 0o700 })
-      return { peer: (await loadIdentity(dataDir)).peerId, dataDir }
-    })
-  )
+  return await Promise.all(dirs.map(async dataDir => ({ peer: await createIdentity(dataDir), dataDir })))
+}
+
+/** Returns the peer id of the node that will use this directory. */
+export async function createIdentity(dataDir: string): Promise<string> {
+  const { loadIdentity } = await import('../network/identity.ts')
+  await mkdir(dataDir, { recursive: true, mode: 0o700 })
+  return (await loadIdentity(dataDir)).peerId
 }
 
 function dirOf({ first, count }: PoolSpec): string {

@@ -52,7 +52,7 @@ import { onResultsChecked, startResultChecks } from './verification/pipeline/res
 import { sendRevealRequests } from './verification/pipeline/reveal-requests.ts'
 import { retryOverdueReveals, onRevealComing, onRevealLost } from './verification/pipeline/reveals.ts'
 import { expireEphemeralWorkers, onPeerDisconnected } from './ephemeral.ts'
-import { onWorkerUp, setOwnMachine, setVouched } from './workers.ts'
+import { setOwnMachine, setVouched } from './workers.ts'
 import { invalidatePoolFacts, startScan } from './scheduling/pool-scans.ts'
 import { dropCheckpointsOf, onCheckpointFetched } from './checkpoints.ts'
 import { controlJob } from './job-control.ts'
@@ -70,6 +70,7 @@ import { advanceStop } from './job-stop.ts'
 import { appendChunks, consumeEvents, releaseConsumed, releaseForSpace } from './open-jobs.ts'
 import { handleWorkerMessage } from './worker-messages.ts'
 import { followCorrectedClock } from './verification/restrictions.ts'
+import { admitWorker, onWorkerConnected, passesGate } from './gate.ts'
 
 /**
  * Handles one event deterministically: all inputs come from the turn, and all outputs go into it. Throws only to
@@ -87,12 +88,14 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
     case 'tick':
       return handleTick(turn)
     case 'peer-up':
-      if (event.role === 'worker') onWorkerUp(turn, event.peer, event.network)
+      if (event.role === 'worker') onWorkerConnected(turn, event.peer, event.network)
       return
     case 'peer-down':
+      state.atGate.delete(event.peer)
       return onPeerDisconnected(turn, event.peer)
     case 'message':
-      return handleWorkerMessage(turn, event.peer, event.message)
+      if (passesGate(turn, event.peer, event.message)) handleWorkerMessage(turn, event.peer, event.message)
+      return
 
     // job lifecycle
     case 'submit':
@@ -182,6 +185,11 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
     case 'dismiss':
       dismiss(turn, event)
       return tellRestrictions(turn, event.peer)
+    case 'admit':
+      return admitWorker(turn, event.peer)
+    case 'invitations':
+      state.invitations = event.open
+      return
     case 'vouch':
       return setVouched(turn, event.peer, event.isVouched)
     case 'pardon':

@@ -17,6 +17,7 @@ import type { Comparison } from '../model/comparison.ts'
 import type { CoverageKind } from '../model/coverage.ts'
 import type { FeedEntry } from './tables.ts'
 import type { NodeEvent } from '../kernel/turn.ts'
+import type { OpenInvitation } from '../model/admission.ts'
 
 /** All inputs of the coordinator core. */
 export type CoordinatorEvent =
@@ -87,6 +88,8 @@ export type CoordinatorEvent =
   /** the operator stops or resumes scheduling on a worker; `immediately` recalls its leases */
   | { readonly kind: 'dismiss'; readonly peer: string; readonly isDismissed: boolean; readonly immediately?: boolean }
   /** what the public page offers to volunteers from now on */
+  | { readonly kind: 'admit'; readonly peer: string }
+  | { readonly kind: 'invitations'; readonly open: readonly OpenInvitation[] }
   | { readonly kind: 'pardon'; readonly peer: string }
   /** programs installed on this machine, for apps that need them */
   | { readonly kind: 'tools'; readonly tools: MachineTools }

@@ -55,6 +55,8 @@ import { lastSeenAt, progressMs } from './scheduling/absence.ts'
 import { indexChunks, noteFailure } from './job-counts.ts'
 import { backfillFeed } from './result-feed.ts'
 import { earlierRulesError, hasEarlierRules } from './job-rules.ts'
+import { MAX_REFUSED_MACHINES } from '../model/admission.ts'
+import { BoundedMap } from '../util/bounded-map.ts'
 
 /** The identity of a coordinator, and the random id of this start. */
 interface BootIdentity {
@@ -157,6 +159,9 @@ export function freshState(
     poolFacts: new Map(),
     ownMachines: new Set(config.own),
     ephemeral: new Map(),
+    atGate: new Map(),
+    refused: new BoundedMap(MAX_REFUSED_MACHINES),
+    invitations: [],
     dismissed: new Set(),
     vouched: new Set(),
     machines: new Map(),

@@ -141,10 +141,15 @@ function withPoolNotice(state: CoordinatorState, job: Job, why: Reason | undefin
 function whyNoWorkerRuns(turn: Turn, job: Job): Reason | undefined {
   const { state, now } = turn
   const connected = [...state.workers.values()].filter(worker => worker.connected)
+  if (connected.length === 0 && state.atGate.size > 0)
+    return reason(
+      'NO_WORKERS',
+      'only workers that nobody has let in are connected: "nightshift node admit" lists them, and lets them in'
+    )
   if (connected.length === 0)
     return reason(
       'NO_WORKERS',
-      'no worker is connected: start one with "nightshift worker --peer <address>" or "nightshift cluster up", ' +
+      'no worker is connected: start one with "nightshift up" or "nightshift cluster up", ' +
         'or invite volunteers with "nightshift invite"'
     )
   const blocked = connected.map(worker => ({ worker, why: reportedObstacles(state, job, worker, now) }))

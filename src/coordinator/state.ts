@@ -19,6 +19,7 @@ import type { ContainerGpuLimits } from '../model/gpu.ts'
 import type { PublicNames } from '../model/lab-page.ts'
 import type { JobSettings } from '../model/job.ts'
 import type { AttemptId } from '../model/task.ts'
+import type { OpenInvitation, RefusedMachine } from '../model/admission.ts'
 
 /** A worker as the coordinator sees it. */
 export interface WorkerView {
@@ -105,6 +106,10 @@ export interface CoordinatorConfig {
   readonly trusted: ReadonlySet<string>
   /** own workers for this process only, in addition to the stored ones */
   readonly own?: readonly string[]
+  /** workers must be let in, see gate.ts; default false */
+  readonly needsInvitation?: boolean
+  /** workers that need no invitation, for this process only */
+  readonly admitted?: readonly string[]
   /** only own machines get chunks; default false */
   readonly ownOnly?: boolean
   /** in a private network, unreachable by untrusted peers; default false */
@@ -211,6 +216,11 @@ export interface CoordinatorState {
   readonly ownMachines: Set<string>
   /** workers that are forgotten when they leave, with the id of their join token */
   readonly ephemeral: Map<string, { readonly token?: string }>
+  /** connected workers that have not been let in */
+  readonly atGate: Map<string, { readonly network: string | undefined }>
+  /** by peer, oldest first; not stored */
+  readonly refused: Map<string, RefusedMachine>
+  invitations: readonly OpenInvitation[]
   /** workers on which the operator has stopped scheduling */
   readonly dismissed: Set<string>
   /** workers that the operator knows to be independent of others at their address */

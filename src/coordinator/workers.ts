@@ -187,7 +187,7 @@ const MAX_MACHINES = 5000
 const SEEN_INTERVAL_MS = 600_000
 
 /** Records a machine's names and last-seen time. */
-function noteMachine(turn: Turn, peer: string, reported: Pick<Offer, 'name' | 'publicName' | 'team'>): void {
+export function noteMachine(turn: Turn, peer: string, reported: Pick<Offer, 'name' | 'publicName' | 'team'>): void {
   const { machines, ownMachines } = turn.state
   const known = machines.get(peer)
   const name = machineName(reported.name ?? '')

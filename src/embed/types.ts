@@ -35,7 +35,7 @@ export interface NodeOptions {
 export interface ServedOptions
   extends
     NodeOptions,
-    Pick<ServedCoordinatorOptions, 'openingBalance' | 'adoptReceipts' | 'keepJobsDays' | 'remoteApi'> {
+    Pick<ServedCoordinatorOptions, 'openingBalance' | 'adoptReceipts' | 'keepJobsDays' | 'remoteApi' | 'admit'> {
   /** of the HTTP API on loopback; default: a free one */
   readonly apiPort?: number
   /** workers whose results are accepted without verification */

@@ -16,3 +16,12 @@ export function describeRestriction({ reason, scope, until }: Restriction): stri
   const end = until === undefined ? '' : ` until ${new Date(until).toISOString().slice(0, 16).replace('T', ' ')} UTC`
   return `${reason.code === 'BANNED' ? 'banned' : 'excluded'} from ${scope}${end}: ${reason.text}`
 }
+
+/** Why a coordinator does not let this worker in, if it has said so. */
+export function refusalOf({
+  restrictions = []
+}: {
+  readonly restrictions?: readonly Restriction[]
+}): Reason | undefined {
+  return restrictions.find(({ reason }) => reason.code === 'NOT_INVITED')?.reason
+}

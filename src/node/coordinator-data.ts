@@ -89,6 +89,8 @@ function configFor(options: CoordinatorOptions) {
   return {
     trusted: new Set(options.trusted),
     own: options.own ?? [],
+    needsInvitation: options.admit !== 'anyone',
+    admitted: options.admitted ?? [],
     ownOnly: options.ownCluster?.ownOnly === true,
     isPrivate: options.reach?.networkKey !== undefined,
     user: 'local',

@@ -5,6 +5,7 @@ import type { OwnCluster } from './own-cluster.ts'
 import type { WebHandler } from '../network/web/web-handler.ts'
 import type { Finding } from '../model/findings.ts'
 import type { openTransport } from '../network/transport.ts'
+import type { Admission } from '../model/admission.ts'
 
 export interface CoordinatorOptions extends CommonNodeOptions {
   /** the user's initial ByteChips, issued once per data directory; default 1000 */
@@ -13,9 +14,13 @@ export interface CoordinatorOptions extends CommonNodeOptions {
   readonly autoTopup?: boolean | undefined
   /** peers whose results are accepted without verification */
   readonly trusted: readonly string[]
+  /** which workers get work; default `invited` */
+  readonly admit?: Admission | undefined
+  /** workers that need no invitation; not persisted */
+  readonly admitted?: readonly string[] | undefined
   /** additional own workers; not persisted */
   readonly own?: readonly string[]
-  /** membership in the owner's cluster; default: accept any worker */
+  /** membership in the owner's cluster; default: none */
   readonly ownCluster?: OwnCluster
   /** secret of a join token to accept */
   readonly joinSecret?: Uint8Array

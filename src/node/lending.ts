@@ -4,6 +4,7 @@ import { removeFile } from '../fs/remove-tree.ts'
 import { replaceFile } from '../fs/replace-file.ts'
 import { dialAddresses } from '../model/invitation.ts'
 import { readMembership } from './membership-file.ts'
+import { pick } from '../util/pick.ts'
 
 const FILE = 'lending.json'
 
@@ -12,6 +13,8 @@ const BorrowerSchema = Type.Object({
   name: Type.String({ maxLength: 200 }),
   description: Type.Optional(Type.String({ maxLength: 4096 })),
   peer: Text,
+  /** the id of the invitation, with which the coordinator lets this worker in */
+  invitation: Type.Optional(Type.String({ maxLength: 64 })),
   addresses: Type.Array(Text, { maxItems: 64 }),
   /** the owner's answer about this coordinator's containers; absent if they were never asked */
   containers: Type.Optional(Type.Boolean()),
@@ -53,7 +56,7 @@ export function lendingTerms(coordinators: readonly Borrower[]) {
     addresses: coordinators.flatMap(dialAddresses),
     needsCgroups: coordinators.some(({ needsCgroups }) => needsCgroups === true),
     lentTo: new Map(
-      coordinators.map(({ peer, name, description, containers }) => [peer, { name, description, containers }])
+      coordinators.map(borrower => [borrower.peer, pick(borrower, ['name', 'description', 'containers', 'invitation'])])
     )
   }
 }

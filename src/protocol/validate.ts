@@ -110,6 +110,8 @@ const CHECKS: Checks = {
   resume: value => {
     if (value.receipt !== undefined) receipt('resume.receipt', value.receipt)
     if (value.seen !== undefined) incarnation('resume.seen', value.seen)
+    if (value.invitation !== undefined) text('resume.invitation', value.invitation, NAME_CHARS)
+    if (value.name !== undefined) text('resume.name', value.name, NAME_CHARS)
     attempts('resume.live', value.live, LIVE_ATTEMPTS)
     attempts('resume.paused', value.paused?.attempts ?? [], LIVE_ATTEMPTS)
   },

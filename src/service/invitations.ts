@@ -36,7 +36,7 @@ interface InvitationContext {
   readonly clock: Clock
   readonly random: Random
   readonly people: UserRegistry
-  readonly coordinator: Pick<CoordinatorAccess, 'status' | 'ledger'>
+  readonly coordinator: Pick<CoordinatorAccess, 'status' | 'ledger' | 'acceptInvitations'>
   readonly joinCodes: Pick<JoinCodes, 'network'>
   /** the public page's TLS certificate, PEM */
   readonly certificate?: string | undefined
@@ -79,7 +79,7 @@ interface PendingLogin {
 }
 
 /**
- * The two ways in for someone who has no API key. An invitation is public: it tells volunteers where to lend, and lets
+ * The two ways in for someone who has no API key. An invitation is public: it lets volunteers' workers in, and lets
  * the holder of a worker's key become a member who is funded by that worker's earnings. A login code is a secret that
  * yields a key of an existing user, once. Codes are kept in memory, so a restart ends them.
  */
@@ -101,6 +101,7 @@ export class Invitations {
     const invitations = new Invitations(context)
     for await (const record of INVITATIONS.values(context.store)) invitations.#invitations.set(record.id, record)
     invitations.#published = await PEER_API.get(context.store)
+    invitations.#noteChange()
     return invitations
   }
 
@@ -167,7 +168,7 @@ export class Invitations {
       for (const id of ended) this.#invitations.delete(id)
       this.#invitations.set(record.id, record)
       this.#published = published
-      this.#origins = undefined
+      this.#noteChange()
       return view
     })
   }
@@ -188,7 +189,7 @@ export class Invitations {
       const revoked: InvitationRecord = { ...record, revoked: true }
       await this.#context.store.batch([INVITATIONS.put(id, revoked)])
       this.#invitations.set(id, revoked)
-      this.#origins = undefined
+      this.#noteChange()
     })
   }
 
@@ -285,6 +286,12 @@ export class Invitations {
       })
     if (known !== undefined) return known
     return await people.addUser({ id, name: `lender of ${shortPeer(worker)}`, role: 'member', worker })
+  }
+
+  #noteChange(): void {
+    this.#origins = undefined
+    const open = [...this.#invitations.values()].filter(({ revoked }) => revoked !== true)
+    this.#context.coordinator.acceptInvitations(open.map(({ id, expiresAt }) => ({ id, expiresAt })))
   }
 
   #whyEnded({ revoked, expiresAt = Infinity }: InvitationRecord): string | undefined {

@@ -29,7 +29,7 @@ export function resourcesFor(slots: number): Pick<Machine, 'cores' | 'memoryMiB'
   return { cores, memoryMiB: Math.min((gib * 1024) / 2, Math.max(TAB_MEMORY_MIB, cores * MIN_APP_MEMORY_MIB)) }
 }
 
-export function tabConfig({ coordinator, choices, publicName, team }: WorkerSettings): WorkerConfig {
+export function tabConfig({ coordinator, invitationId, choices, publicName, team }: WorkerSettings): WorkerConfig {
   const { cores, memoryMiB } = resourcesFor(choices.slots)
   const cpuModel = browserName()
   return {
@@ -42,7 +42,7 @@ export function tabConfig({ coordinator, choices, publicName, team }: WorkerSett
     name: cpuModel,
     publicName: publicNameOf(publicName),
     team: publicNameOf(team),
-    lentTo: new Map([[coordinator, { name: '' }]]),
+    lentTo: new Map([[coordinator, { name: '', invitation: invitationId }]]),
     creditLimit: lenderCredit(cores),
     numericClass: numericClassOf({
       arch: hasNegativeNan() ? 'x64' : 'arm64',

@@ -19,6 +19,7 @@ import { coordinatorDenied } from './owner/restrictions.ts'
 import { onRecall, sendCommit } from './results.ts'
 import type { CoordinatorView, WorkerState, WorkerTurn } from './state.ts'
 import { announceCheckpoints, isPaused } from './checkpoints.ts'
+import { refusalOf } from '../model/restriction.ts'
 
 const HEARTBEAT_MS = 3000
 /**
@@ -52,8 +53,11 @@ export function onCoordinatorUp(turn: WorkerTurn, peer: string, network?: string
 function sendResume(turn: WorkerTurn, view: CoordinatorView): void {
   const { channel, agreedStart } = recordOf(turn.state, view.peer)
   const receipt = highest(channel)
+  const { name, lentTo } = turn.state.config
   turn.send(view.peer, {
     resume: {
+      name,
+      invitation: lentTo?.get(view.peer)?.invitation,
       // heartbeats list the rest
       live: liveAttempts(turn.state, view.peer).slice(0, MAX_ATTEMPTS_PER_MESSAGE),
       ...pausedAttempts(turn.state, view.peer),
@@ -97,6 +101,7 @@ const CLAIM_BURST = 2
 export function onResumeReply(turn: WorkerTurn, view: CoordinatorView, reply: ResumeReply): void {
   const { state } = turn
   const { peer } = view
+  if (refusalOf(view) !== undefined) delete view.restrictions
   if (view.admitted && isSameIncarnation(state, peer, reply)) {
     // duplicate or late reply: its receipt state may be stale
     for (const attempt of reply.drop) onRecall(turn, peer, attempt)

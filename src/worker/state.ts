@@ -56,7 +56,12 @@ export interface WorkerConfig {
   /** the only coordinators that it serves, by peer id; default: any */
   readonly lentTo?: ReadonlyMap<
     string,
-    { readonly name: string; readonly description?: string; readonly containers?: boolean }
+    {
+      readonly name: string
+      readonly description?: string
+      readonly containers?: boolean
+      readonly invitation?: string
+    }
   >
   /** it serves only `own`, and kills its tasks at `workUntil` (milliseconds since the epoch, or Infinity) */
   readonly ephemeral?: { readonly workUntil: number; readonly signalReachesTasks?: boolean }
@@ -142,6 +147,8 @@ export interface CoordinatorView {
   rejection?: Reason
   /** what it says that it withholds from this worker */
   restrictions?: readonly Restriction[]
+  /** the owner was told, once for this connection, that the coordinator did not let this worker in */
+  wasRefused?: true
   /** why it last rejected a result */
   lastRejection?: { readonly at: number; readonly reason: Reason }
   /** rate limit on incarnation claims */

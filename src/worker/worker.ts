@@ -144,13 +144,14 @@ function forgetOldResults(turn: WorkerTurn): void {
   }
 }
 
-/** Receipts and handshakes are accepted from any coordinator, work only from admitted ones. */
+/** Receipts, handshakes and restrictions are accepted from any coordinator, work only from admitted ones. */
 function onMessage(turn: WorkerTurn, peer: string, message: Message): void {
   const view = turn.state.coordinators.get(peer)
   if (view === undefined) return
   const isNewWork = message.lease !== undefined || message.announce !== undefined
   if (message.receipt !== undefined) onReceipt(turn, peer, message.receipt)
   else if (message.resumeReply !== undefined) onResumeReply(turn, view, message.resumeReply)
+  else if (message.standing !== undefined) onStanding(turn, view, message.standing)
   else if (view.admitted || (isDeniedByOwner(view) && !isNewWork)) onWorkMessage(turn, view, message)
   else declineWork(turn, view, message)
 }
@@ -179,7 +180,6 @@ function onWorkMessage(turn: WorkerTurn, view: CoordinatorView, message: Message
   } else if (message.revealRequest !== undefined) onRevealRequest(turn, peer, message.revealRequest)
   else if (message.verdict !== undefined) onVerdict(turn, peer, message.verdict)
   else if (message.checkpointAck !== undefined) onCheckpointAck(turn, peer, message.checkpointAck)
-  else if (message.standing !== undefined) onStanding(view, message.standing)
   else if (message.draw !== undefined) onDraw(turn, peer, message.draw)
   else if (message.recall !== undefined)
     onRecall(turn, peer, message.recall.attempt, message.recall.reason?.code ?? 'CANCELLED')

@@ -83,7 +83,8 @@ export async function workerHttp(): Promise<Target> {
     dataDir: join(dir, 'coordinator'),
     peers: [],
     openingBalance: '1000',
-    trusted: []
+    trusted: [],
+    admit: 'anyone'
   })
   const rigs = await renewed(async () => await openRig(join(dir, 'worker'), coordinator.addresses), REQUESTS_PER_START)
   return {

@@ -52,7 +52,15 @@ let resume = (): void => undefined
 
 async function start(): Promise<void> {
   const dataDir = join(dir, 'coordinator')
-  coordinator = await serveCoordinator({ ...NODE, dataDir, peers: [], apiPort: 0, openingBalance: '1000', trusted: [] })
+  coordinator = await serveCoordinator({
+    ...NODE,
+    dataDir,
+    peers: [],
+    apiPort: 0,
+    openingBalance: '1000',
+    trusted: [],
+    admit: 'anyone'
+  })
   api = await Api.of(dataDir)
 }
 

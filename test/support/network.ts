@@ -41,6 +41,7 @@ export async function localNetwork(
     apiPort: 0,
     openingBalance,
     trusted: [],
+    admit: 'anyone',
     ...options
   })
   const started: WorkerNode[] = []

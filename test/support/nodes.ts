@@ -51,6 +51,8 @@ export async function launch(
     '--exit-with-parent',
     '--output',
     'json',
+    // most tests connect workers by --peer; a later --admit overrides this
+    ...(role === 'coordinator' && main === MAIN ? ['--admit', 'anyone'] : []),
     ...args
   ]
   const child = spawn(command, rest, { stdio: ['pipe', 'pipe', 'pipe'], env: { ...process.env, ...env } })

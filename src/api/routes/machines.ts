@@ -41,10 +41,21 @@ export function machineRoutes(server: Routes, { coordinator, joinCodes, problems
     })
   })
   server.get('/peers', about('Advertised peers'), async () => ({ peers: coordinator.introductions() }))
-  server.get('/machines', about('Workers'), async () => ({
+  server.get('/machines', about('Workers'), async ({ user }) => ({
     machines: coordinator.workers(),
-    sharedAddress: coordinator.sharedAddress()
+    sharedAddress: coordinator.sharedAddress(),
+    ...(user.role === 'admin' && { refused: coordinator.refusedMachines().length })
   }))
+  server.get(
+    '/refused-machines',
+    forAdmins('Workers that connected without an invitation, latest first'),
+    async () => ({ machines: coordinator.refusedMachines() })
+  )
+  server.put(
+    '/machines/:id/admitted',
+    forAdmins('Let a refused worker in; it stays untrusted', { params: ById }),
+    async ({ params }) => await coordinator.admit(params.id)
+  )
   server.get('/machines/:id', about('One worker, with its incidents', { params: ById }), async ({ params, user }) => {
     const found = coordinator.worker(params.id)
     if (found === undefined || user.role === 'admin') return found

@@ -5,6 +5,7 @@ import type { serveCoordinator } from '../../api/coordinator.ts'
 import { crashHook } from '../../cluster/chaos/faults.ts'
 import { enterDelegatedScope } from '../../runtime/programs/systemd-scope.ts'
 import { continueDetachedJobs } from '../../commands/client/jobs/background.ts'
+import { chooseCoordinator } from '../../sdk/client/chosen-coordinator.ts'
 import { claimMachineRoot, dataDirectory } from '../../util/paths.ts'
 import { numberIn, repeatable, type Run, integerInRange } from '../options.ts'
 import { present } from '../../util/format.ts'
@@ -18,6 +19,7 @@ import { CertificateFiles } from '../../api/certificate-files.ts'
 import { rotateLog } from '../../node/log-rotation.ts'
 import { type LabOptions, readLabOptions } from './lab-options.ts'
 import { pick } from '../../util/pick.ts'
+import { ADMISSIONS } from '../../model/admission.ts'
 
 const KEEP_JOBS_DAYS = 30
 
@@ -36,6 +38,9 @@ export function define(command: Command, run: Run): void {
     )
     .option('--opening-balance <byc>', 'initial ByteChip balance, at the first start only; default 1000')
     .option('--auto-topup', 'issue ByteChips as your own jobs need them, without a default budget')
+    .addOption(
+      new Option('--admit <who>', 'which workers get work, and so can read it; default invited').choices(ADMISSIONS)
+    )
     .option('--trust <peer-id>', 'trusted worker, whose results need no replication; repeatable', repeatable)
     .option('--own <peer-id>', 'own worker, trusted and unbilled; repeatable', repeatable)
     .option(
@@ -57,6 +62,7 @@ export function define(command: Command, run: Run): void {
       'allow data sources and destinations at private addresses; every user can then reach your network (SSRF)'
     )
     .addOption(new Option('--worker-slots <n>').argParser(integerInRange(1, 256)).hideHelp())
+    .addOption(new Option('--admitted <peer-id>').argParser(repeatable).hideHelp())
     .addOption(new Option('--commands-only').hideHelp())
     .action(run(runCoordinator))
 }
@@ -68,6 +74,8 @@ type CoordinatorCommand = NodeCommand &
     readonly openingBalance?: string
     readonly trust?: readonly string[]
     readonly own?: readonly string[]
+    /** the workers of a test cluster that stay untrusted */
+    readonly admitted?: readonly string[]
     readonly joinTokenFile?: string
     readonly metricsKeyFile?: string
     readonly adoptReceipts?: boolean
@@ -106,7 +114,7 @@ async function runCoordinator(given: CoordinatorCommand): Promise<void> {
     dataDir,
     ...remoteApi,
     checkCertificate: tls instanceof CertificateFiles ? () => tls.check() : undefined,
-    ...pick(command, ['apiPort', 'openingBalance', 'ownCluster', 'autoTopup']),
+    ...pick(command, ['apiPort', 'openingBalance', 'ownCluster', 'autoTopup', 'admit', 'admitted']),
     trusted: command.trust ?? [],
     own: command.own ?? [],
     keepJobsDays: command.keepJobs ?? KEEP_JOBS_DAYS,
@@ -122,6 +130,8 @@ async function runCoordinator(given: CoordinatorCommand): Promise<void> {
     onTurn
   })
   if (port !== undefined) await savePort(dataDir, port)
+  // services and background nodes name their directory, and a reboot is no choice
+  if (given.data === undefined) await chooseCoordinator('own')
   const { peerId, addresses, apiUrl, remoteApiUrl, apiPortTaken } = node
   reportReady(
     command,

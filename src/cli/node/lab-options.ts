@@ -1,7 +1,7 @@
 // The options of a coordinator that `up` and `invite` take too, and remember in its data directory.
 import { join, resolve } from 'node:path'
 import { type Static, Type } from '@sinclair/typebox'
-import { type Command, Option } from 'commander'
+import { type Command, InvalidArgumentError, Option } from 'commander'
 import { isDetachedNode, runningNode, startBackgroundNode, stopBackgroundNode } from '../../cluster/node-process.ts'
 import { managerOf, startService } from '../../cluster/service/service-node.ts'
 import { ensurePrivateDirectory } from '../../fs/private-directory.ts'
@@ -11,12 +11,15 @@ import { readMembership } from '../../node/membership-file.ts'
 import { integerInRange, numberIn } from '../options.ts'
 import { say } from '../output.ts'
 import { proxyIp, remoteApiOf } from './remote-api.ts'
+import { type Admission, ADMISSIONS } from '../../model/admission.ts'
+import { Choice } from '../../model/files.ts'
 
 const FILE = 'options.json'
 const NONE = 'none'
 
 const Remembered = Type.Partial(
   Type.Object({
+    admit: Choice(ADMISSIONS),
     allowInnerSources: Type.Boolean(),
     autoTopup: Type.Boolean(),
     keepJobs: Type.Number(),
@@ -31,6 +34,7 @@ export type LabOptions = Static<typeof Remembered>
 const NAMES = Object.keys(Remembered.properties) as (keyof LabOptions)[]
 
 const VALUES: readonly (readonly [flags: string, description: string, parse: (text: string) => unknown])[] = [
+  ['--admit <who>', 'anyone: also give work to workers without an invitation', parseAdmission],
   ['--keep-jobs <days>', 'retention of finished jobs; 0 keeps them forever', numberIn(0, 36_500)],
   ['--keep-results <gib>', 'space for the results that --reuse needs', numberIn(0, 1e6)],
   ['--metrics-port <port>', 'serve Prometheus metrics on loopback', integerInRange(1, 65_535)],
@@ -41,6 +45,12 @@ const VALUES: readonly (readonly [flags: string, description: string, parse: (te
 const SWITCHES = {
   'allow-inner-sources': 'allow storage and webhooks at private addresses, for every user',
   'auto-topup': 'issue ByteChips as your own jobs need them, without a default budget'
+}
+
+function parseAdmission(text: string): Admission {
+  const admission = ADMISSIONS.find(name => name === text)
+  if (admission === undefined) throw new InvalidArgumentError(`It must be ${ADMISSIONS.join(' or ')}.`)
+  return admission
 }
 
 export function withLabOptions(command: Command): Command {

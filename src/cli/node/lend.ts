@@ -19,6 +19,7 @@ import { type CommandOptions, printResult, printRows, say } from '../output.ts'
 import { readSecret } from '../user-input.ts'
 import { askAboutContainers } from './container-consent.ts'
 import { requireNodeBinaries } from '../../cluster/missing-node.ts'
+import { refusalOf } from '../../model/restriction.ts'
 
 export function define(command: Command, run: Run): void {
   withOutput(command)
@@ -109,13 +110,13 @@ async function accept(
   command: LendCommand
 ): Promise<{ readonly borrower: Borrower; readonly spending: boolean }> {
   const { checkInvitation, moveLogin } = await import('../../sdk/login.ts')
-  const { name, description, peer, addresses, spending } = await checkInvitation(text)
+  const { id, name, description, peer, addresses, spending } = await checkInvitation(text)
   await moveLogin({ peer, addresses })
   const known = coordinators.find(borrower => borrower.peer === peer)
   if (description !== undefined && command.output !== 'json')
     say(`${coordinatorLabel(peer, name)} says: ${description}`)
   const consent = await consentFor(coordinatorLabel(peer, name), known ?? {}, command)
-  return { borrower: { name, description, peer, addresses: [...addresses], ...consent }, spending }
+  return { borrower: { name, description, peer, invitation: id, addresses: [...addresses], ...consent }, spending }
 }
 
 async function consentFor(label: string, saved: Consent, command: LendCommand): Promise<Consent> {
@@ -149,6 +150,8 @@ function connectionText(peer: string, status: WorkerStatus | undefined): string 
   if (status?.lentTo === undefined) return 'stopped'
   const session = status.coordinators.find(coordinator => coordinator.peer === peer)
   if (session?.rejection !== undefined) return `takes no work: ${reasonText(session.rejection)}`
+  const refusal = session && refusalOf(session)
+  if (refusal !== undefined) return `refused: ${reasonText(refusal)}`
   return session?.admitted === true ? 'connected' : 'not connected'
 }
 

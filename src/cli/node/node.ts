@@ -16,6 +16,7 @@ import { versionText } from '../../model/versions.ts'
 import { type SharedAddress, sharedAddressRemedy, sharedAddressText } from '../../model/shared-address.ts'
 import { isObject, tryParseJson } from '../../util/json.ts'
 import type { Nightshift } from '../../sdk/client/nightshift.ts'
+import type { RefusedMachine } from '../../model/admission.ts'
 
 export function define(node: Command, run: Run): void {
   const command = coordinatorCommands(node)
@@ -23,6 +24,7 @@ export function define(node: Command, run: Run): void {
     .option('--show <columns>', 'comma-separated column sets: capacity, offers, reputation', columnSets)
     .action(run(list))
   command('describe <peer>', "show a worker's details, strikes and evidence").action(run(describe))
+  command('admit [peer...]', 'let in workers that have no invitation; without arguments, list them').action(run(admit))
   command('own <peer>', 'mark a worker as your own: trusted and unbilled')
     .option('--remove', 'remove the mark')
     .action(run(own))
@@ -92,9 +94,13 @@ function columnSets(text: string): readonly ColumnSet[] {
 
 /** JSON output has all fields, regardless of `--show`. */
 async function list(command: CommandOptions & { readonly show?: readonly ColumnSet[] }): Promise<void> {
-  const { machines: nodes, sharedAddress } = await (
+  const {
+    machines: nodes,
+    sharedAddress,
+    refused = 0
+  } = await (
     await findCoordinator(command.data)
-  ).get<{ machines: readonly MachineView[]; sharedAddress?: SharedAddress }>('/v1/computing/machines')
+  ).get<{ machines: readonly MachineView[]; sharedAddress?: SharedAddress; refused?: number }>('/v1/computing/machines')
   const sets = command.show?.map((name): Columns<MachineView> => COLUMN_SETS[name])
   // the user's own machines are neither paid nor verified
   const usual = nodes.every(({ own }) => own) ? MACHINE_COLUMNS : { ...MACHINE_COLUMNS, ...RESULTS, ...EARNED }
@@ -104,6 +110,25 @@ async function list(command: CommandOptions & { readonly show?: readonly ColumnS
     ...(nodes.some(node => publicNamesText(node) !== '') && { 'public name': publicNamesText })
   })
   if (sharedAddress !== undefined) say(`${sharedAddressText(sharedAddress)}; ${sharedAddressRemedy(sharedAddress)}`)
+  if (refused > 0) say(`refused ${counted(refused, 'machine')} without an invitation; see "nightshift node admit"`)
+}
+
+const REFUSED_COLUMNS: Columns<RefusedMachine> = {
+  worker: ({ peer }) => peer,
+  name: ({ name }) => name,
+  address: ({ host }) => host ?? '',
+  'last refused': ({ at }) => formatTime(at)
+}
+
+async function admit(peers: readonly string[], command: CommandOptions): Promise<void> {
+  const client = await findCoordinator(command.data)
+  if (peers.length === 0) {
+    const { machines } = await client.get<{ machines: readonly RefusedMachine[] }>('/v1/computing/refused-machines')
+    return printRows(command.output, 'refused', machines, REFUSED_COLUMNS)
+  }
+  for (const peer of peers) await setMark(client, peer, 'admitted', true)
+  const lines = peers.map(peer => `${peer} gets work from now on; its results are checked as usual`)
+  printResult(command.output, { peers, admitted: true }, ...lines)
 }
 
 function stateOf({ dismissed, banned, own, trusted, connected, vouched }: MachineView): string {

@@ -14,7 +14,7 @@ import { formatBytes, formatDuration, present, reasonText, roundedAmount } from 
 import { joinLines } from '../machine-lines.ts'
 import { containerNotice } from '../../node/worker-notices.ts'
 import { readNodes, type NodeStatus } from '../../cluster/node-status.ts'
-import { describeRestriction } from '../../model/restriction.ts'
+import { describeRestriction, refusalOf } from '../../model/restriction.ts'
 import { findMissingNode } from '../../cluster/missing-node.ts'
 import { localNodeDirs } from '../../sdk/client/connect.ts'
 import { machineAwayText, unreachedText } from '../../service/problems/checks.ts'
@@ -166,9 +166,11 @@ function stateText({ state }: WorkerStatus): string {
 function coordinatorsText(status: WorkerStatus & { readonly unreached?: readonly unknown[] }): string {
   const { coordinators, coordinatorNames = {}, lentTo = [], unreached = [] } = status
   const label = (peer: string): string => coordinatorLabel(peer, coordinatorNames[peer])
-  const connected = coordinators.map(({ peer, admitted, rejection }) =>
-    admitted ? label(peer) : `${label(peer)} (no work from it: ${rejection?.text ?? 'it has not answered yet'})`
-  )
+  const connected = coordinators.map(view => {
+    if (view.admitted) return label(view.peer)
+    if (refusalOf(view) !== undefined) return `${label(view.peer)} (it has refused this machine)`
+    return `${label(view.peer)} (no work from it: ${view.rejection?.text ?? 'it has not answered yet'})`
+  })
   const away = lentTo.filter(lent => !coordinators.some(({ peer }) => peer === lent))
   const all = [...connected, ...away.map(peer => `${label(peer)} (not connected)`)]
   if (all.length > 0) return all.join(', ')

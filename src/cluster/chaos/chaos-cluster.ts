@@ -5,7 +5,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { Nightshift } from '../../sdk/client/nightshift.ts'
 import { readEndpoint } from '../../api/endpoint.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import { type BehaviourName, flagsOf, localNetwork, WORKER } from '../cluster.ts'
+import { type BehaviourName, createIdentity, flagsOf, localNetwork, WORKER } from '../cluster.ts'
 import { nodeIsRunning, type NodeProcess, startNodeProcess, stopNodeProcess, waitForAll } from '../node-process.ts'
 import { removeClusterDirectory } from '../cleanup.ts'
 import { derivePrng } from './prng.ts'
@@ -54,10 +54,14 @@ export class ChaosCluster {
       return node
     }
     try {
-      const coordinator = await start('coordinator', ['coordinator'])
+      const nameOf = (index: number): string => `worker-${index + 1}`
+      const peers = await Promise.all(
+        behavioursOf(options).map(async (_, i) => await createIdentity(join(dir, nameOf(i))))
+      )
+      const coordinator = await start('coordinator', ['coordinator', ...peers.flatMap(peer => ['--admitted', peer])])
       const workers = await waitForAll(
         behavioursOf(options).map(async (behaviour, index): Promise<ChaosWorker> => {
-          const name = `worker-${index + 1}`
+          const name = nameOf(index)
           const link = await ChaosProxy.open(portOf(coordinator), derivePrng(options.seed, `link of ${name}`))
           links.push(link)
           link.set(conditionsOf(options))

@@ -89,7 +89,8 @@ function checkCoordinators(status: WorkerStatus, hasJoined: boolean): readonly F
         warning(
           restriction.reason.code,
           `at ${label(peer)}, this machine is ${describeRestriction(restriction)}`,
-          'the operator of that coordinator can lift it with "nightshift node pardon PEER"'
+          'the operator of that coordinator can lift it with ' +
+            `"nightshift node ${restriction.reason.code === 'NOT_INVITED' ? 'admit' : 'pardon'} ${status.peerId}"`
         )
       )
     ),

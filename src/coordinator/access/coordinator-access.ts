@@ -29,6 +29,8 @@ import type { SharedAddress } from '../../model/shared-address.ts'
 import { calendarOf } from '../../model/services.ts'
 import { viewVolunteers, type VolunteersView } from '../reports/volunteers.ts'
 import { eraseNames } from '../workers.ts'
+import type { OpenInvitation, RefusedMachine } from '../../model/admission.ts'
+import { admitsAnyone } from '../gate.ts'
 
 const MAX_OFFLINE_LISTED = 10
 /** Only the most recent incidents are returned. */
@@ -80,6 +82,7 @@ export class CoordinatorAccess {
       sharedAddress: this.sharedAddress(),
       jobs: state.jobs.size,
       ownOnly: state.config.ownOnly === true,
+      admitsAnyone: admitsAnyone(state),
       isPrivate: state.config.ownOnly === true || state.config.isPrivate === true,
       /** private jobs may run on allowlisted third-party workers */
       trustsOthers:
@@ -148,7 +151,9 @@ export class CoordinatorAccess {
    * @param end the peer id, or its short form from listings; for an own worker, as for `worker`
    */
   async setOwnMachine(end: string, isOwn: boolean): Promise<MachineRecord | undefined> {
-    const peer = this.#find(end, ({ own, peer }) => own || end.endsWith(shortPeer(peer)))
+    const refused = this.refusedMachines().map(machine => ({ ...machine, own: false }))
+    const all = [...this.#allWorkers(), ...refused]
+    const peer = findWorker(all, end, ({ own, peer }) => own || end.endsWith(shortPeer(peer)))
     await this.#io.request({ kind: 'own-machine', peer, isOwn })
     return this.worker(peer)
   }
@@ -169,6 +174,25 @@ export class CoordinatorAccess {
     const peer = this.#find(end, ({ vouched = false, peer }) => vouched || end.endsWith(shortPeer(peer)))
     await this.#io.request({ kind: 'vouch', peer, isVouched })
     return this.worker(peer)
+  }
+
+  /** The workers that were refused since the coordinator started, latest first. */
+  refusedMachines(): readonly RefusedMachine[] {
+    const { refused, ownMachines } = this.#io.state
+    return [...refused.values()].filter(({ peer }) => !ownMachines.has(peer)).reverse()
+  }
+
+  /** @param end the peer id, or its short form from listings. Any machine can take a name */
+  async admit(end: string): Promise<MachineRecord | undefined> {
+    const all = [...this.#allWorkers(), ...this.refusedMachines()]
+    const peer = findWorker(all, end, machine => end.endsWith(shortPeer(machine.peer)))
+    await this.#io.request({ kind: 'admit', peer })
+    return this.worker(peer)
+  }
+
+  /** Replaces the invitations whose holders are let in. */
+  acceptInvitations(open: readonly OpenInvitation[]): void {
+    this.#io.post({ kind: 'invitations', open })
   }
 
   /** The totals of every volunteer that has been paid. */

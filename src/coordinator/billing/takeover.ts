@@ -192,16 +192,26 @@ function takeOver(turn: Turn): void {
 }
 
 /** The worker's receipt, if this coordinator signed it to this worker. */
-function ownReceipt(turn: Turn, worker: string, { receipt }: Resume): SignedReceipt | undefined {
+export function hasOwnReceipt({ state }: Turn, worker: string, resume: Resume): boolean {
+  return validReceiptOf(state, worker, resume) !== undefined
+}
+
+function ownReceipt(turn: Turn, worker: string, resume: Resume): SignedReceipt | undefined {
+  const signed = validReceiptOf(turn.state, worker, resume)
+  if (signed === undefined && resume.receipt !== undefined)
+    turn.warn('a worker presented a receipt that this coordinator has not signed to it', { worker })
+  return signed
+}
+
+function validReceiptOf(state: CoordinatorState, worker: string, { receipt }: Resume): SignedReceipt | undefined {
   if (receipt === undefined) return undefined
   try {
-    const signed = receiptFromWire(receipt, turn.state.signer)
-    if (signed.receipt.payer === turn.state.self && signed.receipt.payee === worker) return signed
+    const signed = receiptFromWire(receipt, state.signer)
+    return signed.receipt.payer === state.self && signed.receipt.payee === worker ? signed : undefined
   } catch (error) {
     if (!(error instanceof NightshiftError)) throw error
+    return undefined
   }
-  turn.warn('a worker presented a receipt that this coordinator has not signed to it', { worker })
-  return undefined
 }
 
 function contradictsLedger(state: CoordinatorState, worker: string, { receipt, hash }: SignedReceipt): boolean {

@@ -1,15 +1,14 @@
 import { NightshiftError } from '../../model/errors.ts'
-import type { MachineView } from './views.ts'
 
 /**
  * Returns the peer id of a worker.
  * @param end its name, its peer id or a unique suffix of the id
  * @param isCandidate false for a machine that a name or a short suffix must not select
  */
-export function findWorker(
-  all: readonly MachineView[],
+export function findWorker<Machine extends { readonly peer: string; readonly name: string }>(
+  all: readonly Machine[],
   end: string,
-  isCandidate: (machine: MachineView) => boolean = () => true
+  isCandidate: (machine: Machine) => boolean = () => true
 ): string {
   // an exact id wins, or a peer could evade dismissal by using that id as another key's name
   if (all.some(({ peer }) => peer === end)) return end

@@ -39,7 +39,7 @@ export function explainPlacementFailure(
     remedy:
       REMEDIES[lacks[0]?.code ?? reason.code] ??
       REMEDIES[reason.code] ??
-      'connect other workers: "nightshift worker --peer <address>"'
+      'connect other workers: "nightshift invite" prints an invitation for them'
   }
 }
 
@@ -81,7 +81,7 @@ const REMEDIES: Partial<Record<ReasonCode, string>> = {
   ...Object.fromEntries(
     OWNER_CODES.map(code => [code, 'wait until their owners let them work, or connect other workers'])
   ),
-  NO_WORKERS: 'start a worker: "nightshift worker --peer <address>", or put this machine to work with "nightshift up"',
+  NO_WORKERS: 'invite workers with "nightshift invite", or put this machine to work with "nightshift up"',
   MEMORY_TOO_SMALL: SMALLER,
   CORES_TOO_FEW: SMALLER,
   DISK_TOO_SMALL: SMALLER,

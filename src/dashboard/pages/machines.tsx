@@ -18,6 +18,7 @@ import { byc, count, countOf, memory, moment, PLATFORM_LABELS, since, type Tone 
 import { LoadPanels } from './machine-load.tsx'
 import { ALL_JOBS, describeRestriction } from '../../model/restriction.ts'
 import { versionText } from '../../model/versions.ts'
+import { RefusedMachines } from './refused-machines.tsx'
 
 function stateOf(machine: MachineView): readonly [word: string, tone: Tone] {
   // a ban for one app or member leaves it other work
@@ -111,6 +112,9 @@ export function MachinesPage() {
           </Panel>
         </Stack>
       )}
+      <Stack mt="lg">
+        <RefusedMachines />
+      </Stack>
     </>
   )
 }

@@ -10,6 +10,7 @@ import type { FinishedAttempt, WorkerAttempt } from '../attempts.ts'
 import { saveRecord } from '../billing/coordinator-records.ts'
 import type { CoordinatorView, WorkerState, WorkerTurn } from '../state.ts'
 import { inOneLine, reasonFromWire } from '../../protocol/codec.ts'
+import { refusalOf } from '../../model/restriction.ts'
 
 /**
  * Why this worker refuses new work from a coordinator; started work still completes. The owner's coordinators are
@@ -164,10 +165,14 @@ function drawKey(coordinator: string, merkleRoot: Uint8Array): string {
 }
 
 /** Keeps a coordinator's bans and exclusions of this worker for its owner. Nothing else depends on them. */
-export function onStanding(view: CoordinatorView, { restrictions }: Standing): void {
+export function onStanding(turn: WorkerTurn, view: CoordinatorView, { restrictions }: Standing): void {
   view.restrictions = restrictions.map(({ reason, scope, until }) => ({
     reason: reasonFromWire(reason),
     scope: inOneLine(scope),
     ...(until === undefined ? {} : { until })
   }))
+  const refusal = refusalOf(view)
+  if (refusal === undefined || view.wasRefused === true) return
+  view.wasRefused = true
+  turn.warn(`a coordinator has refused this worker: ${refusal.text}`, { coordinator: view.peer, code: refusal.code })
 }

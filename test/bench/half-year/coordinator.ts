@@ -68,7 +68,7 @@ export class VirtualCoordinator {
     self.#node = await serveCoordinator({
       dataDir,
       ...{ listen: [], peers: [], mdns: false, profile: 'open', apiPort: 0, trusted: [] },
-      ...{ autoTopup: true, allowInnerSources: true, keepJobsDays: 30 },
+      ...{ autoTopup: true, allowInnerSources: true, keepJobsDays: 30, admit: 'anyone' },
       log: createLogger('error'),
       openTransport: async ({ events }) => {
         self.events = events

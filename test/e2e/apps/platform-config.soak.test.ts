@@ -158,7 +158,7 @@ describe.runIf(canRun)('platform_config', () => {
     const [program = '', ...args] = [...machines.internet.on(as.on), ...registry.command]
     registries.push(spawn(program, args, { stdio: 'ignore' }))
     await machines.output('nightshift up; echo lion-7 | nightshift secret set my-key --type other; nightshift down', as)
-    machines.start('exec nightshift coordinator >coordinator.log 2>&1', as)
+    machines.start('exec nightshift coordinator --admit anyone >coordinator.log 2>&1', as)
     machines.start(`exec nightshift worker --slots 1 ${options} >worker.log 2>&1`, as)
     await until(async () => (await machines.run('nightshift node list --output json', as)).stdout.includes('"docker"'))
     await machines.output(`nightshift image import ${files}/python.tar --name team/python:1`, as)

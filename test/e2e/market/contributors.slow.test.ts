@@ -53,7 +53,7 @@ async function runApp(name: string, command: string) {
 
 beforeAll(async () => {
   machines = await UserMachines.make()
-  const address = await startNode('coordinator', /\/ip4\/11\.22\.33\.1\/tcp\/\d+/)
+  const address = await startNode('coordinator --admit anyone', /\/ip4\/11\.22\.33\.1\/tcp\/\d+/)
   await writeFile(machines.path('box.tar'), await archiveOf(makeImage([await busyboxLayer()]), 'box:1'))
   await machines.output('nightshift image import box.tar --name box:1')
   for (const name of CONTRIBUTORS) {

@@ -65,7 +65,10 @@ beforeAll(async () => {
   machines = await UserMachines.make()
   await machines.addMachine('host1')
   const address = /\/ip4\/11\.22\.33\.1\/tcp\/\d+/
-  const banner = await start('exec nightshift coordinator --no-containers --no-mdns --no-dht', '/ip4/11.22.33.1/')
+  const banner = await start(
+    'exec nightshift coordinator --admit anyone --no-containers --no-mdns --no-dht',
+    '/ip4/11.22.33.1/'
+  )
   // the default profile would pause under the load of other tests
   worker = `nightshift worker --peer ${address.exec(banner())?.[0]} --profile always --no-mdns --no-dht`
   await writeFile(machines.path('box.tar'), await archiveOf(makeImage([await busyboxLayer()]), 'box:1'))
