@@ -1,7 +1,7 @@
 import { BaseSequencer, type TestSpecification } from 'vitest/node'
 
 /** Short files that take minutes. Without earlier times, vitest would start them last and end on one busy core. */
-const STARTED_FIRST = ['test/compat/behaviour.slow.test.ts']
+const STARTED_FIRST = ['test/last-release/scripts.slow.test.ts', 'test/upgrade/running-lab.slow.test.ts']
 
 export class LongFilesFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { until } from '../../support/command.ts'
 import { Api } from '../../support/nodes.ts'
 import { Installation } from './installation.ts'
-import type { Surface } from './surface.ts'
+import type { Surface } from './surface-type.ts'
 
 const JOB = '--app hello --input numbers.txt --partitioner lines --param partitioner.count=2'
 
@@ -20,17 +20,13 @@ const COMMANDS = [
 ]
 const BELOW_JOB = ['', '/explain', '/outputs', '/results', '/tasks', '/chunks/0']
 const COORDINATOR_PATHS = [
-  ...['status', 'reachability', 'peers', 'incidents', 'jobs', ...BELOW_JOB.map(path => `jobs/JOB${path}`)].flatMap(
-    path => [path, `computing/${path}`]
+  ...['status', 'reachability', 'peers', 'incidents', 'jobs', ...BELOW_JOB.map(path => `jobs/JOB${path}`)].map(
+    path => `computing/${path}`
   ),
-  ...['nodes', 'nodes/WORKER', 'computing/machines', 'computing/machines/WORKER', 'jobs/j-missing'],
-  ...['blocks', 'blocks/hello', 'engines', 'images', 'dev/apps', 'dev/blocks/hello', 'ledger/checkpoint'],
-  ...['', '/peers', '/transactions', '/accounts', '/workers', '/entries', '/checkpoint'].map(path => `wallet${path}`)
+  ...['computing/machines', 'computing/machines/WORKER', 'computing/jobs/j-missing', 'dev/apps', 'dev/blocks/hello'],
+  ...['transactions', 'accounts', 'workers', 'entries', 'checkpoint'].map(path => `wallet/${path}`)
 ]
-const WORKER_PATHS = [
-  ...['status', 'reachability', 'peers', 'auctions', 'wallet/peers'],
-  ...['computing/status', 'wallet/coordinators', 'owner/auctions', 'owner/days']
-]
+const WORKER_PATHS = ['computing/status', 'wallet/coordinators', 'owner/auctions', 'owner/days']
 
 /** Fields whose presence or content depends on timing or on the machine, and free-form ones. */
 const VOLATILE =
@@ -43,8 +39,6 @@ export async function outputSurface(root: string): Promise<Surface> {
   const ids: Record<string, string> = {}
   const withIds = (text: string): string => text.replace(/JOB|WORKER/, name => ids[name] ?? name)
   const record = (name: string, status: number, json: any): any => {
-    // A usage error means that this release has no such command or route.
-    if (json?.error?.code === 'NS_E_USAGE') return json
     const code = json?.error === undefined ? [] : [`error ${json.error?.code}`]
     // A worker's status lists a job for a few seconds after its last task.
     const isLingering = (path: string): boolean => json?.allowance !== undefined && path.startsWith('.jobs[]')
@@ -57,9 +51,9 @@ export async function outputSurface(root: string): Promise<Surface> {
     // The doctor's verdict is about the machine.
     return record(`nightshift ${line}`, line.startsWith('doctor') ? 0 : code, json)
   }
-  const request = async (role: string, method: string, path: string, sent?: unknown): Promise<any> => {
+  const request = async (role: string, method: string, path: string): Promise<any> => {
     const api = await Api.of(join(installation.dir, role))
-    const { status, body } = await api.request(method, `/v1/${withIds(path)}`, sent)
+    const { status, body } = await api.request(method, `/v1/${withIds(path)}`)
     return record(`${role} ${method} /v1/${path}`, status, body)
   }
 
@@ -80,17 +74,11 @@ export async function outputSurface(root: string): Promise<Surface> {
     for (const line of COMMANDS) await run(line)
     for (const path of COORDINATOR_PATHS) await request('coordinator', 'GET', path)
     for (const path of WORKER_PATHS) await request('worker', 'GET', path)
-    for (const path of ['blocks/hello/activate', 'ledger/checkpoint', 'jobs/JOB/retry'])
-      await request('coordinator', 'POST', path)
-    const blob = await request('coordinator', 'PUT', 'blobs', Buffer.from('1\n'))
-    const job = { name: 'raw', app: 'hello', source: [{ path: 'input', ...blob }], config: {} }
-    await request('coordinator', 'POST', 'jobs/plan', job)
     for (const line of ['node pause 1h', 'node resume']) await run(line)
     await worker.stop()
-    await request('coordinator', 'POST', 'jobs', job)
     await coordinator.stop()
     for (const line of ['receipt export --out work.json', 'receipt verify work.json']) await run(line)
-    for (const words of ['verify', 'verify --data worker', 'repair --from-mirror --yes']) await run(`ledger ${words}`)
+    for (const words of ['verify', 'verify --data worker', 'repair --yes']) await run(`ledger ${words}`)
     return surface
   } finally {
     await installation.close()

@@ -1,14 +1,12 @@
-// Scripts written from each release's manual: VERSION.sh has them under "## " headings, and VERSION.json what they
-// printed with that release. A heading that ends with "[compat]" marks a meaning that a later release replaced.
+// Scripts written from the last release's manual: manual.sh has them, and recorded/ what they printed with it.
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { QUIET_MINIO } from '../../support/data-servers.ts'
-import type { UserMachines } from '../../support/user-machines.ts'
+import { QUIET_MINIO } from '../support/data-servers.ts'
+import type { UserMachines } from '../support/user-machines.ts'
 
 export interface Script {
   readonly name: string
   readonly text: string
-  readonly needsAdapter: boolean
 }
 
 const QUIET = Object.entries(QUIET_MINIO)
@@ -51,13 +49,13 @@ with_bucket() {
     --param endpoint=$RCLONE_CONFIG_S3_ENDPOINT >/dev/null
 }`
 
-export const resultsFile = (version: string): string => join(import.meta.dirname, `${version}.json`)
+export const RESULTS_FILE = join(import.meta.dirname, 'recorded/scripts.json')
 
-export function scriptsOf(version: string): Script[] {
-  const sections = readFileSync(join(import.meta.dirname, `${version}.sh`), 'utf8').split(/^## /m)
+export function manualScripts(): Script[] {
+  const sections = readFileSync(join(import.meta.dirname, 'manual.sh'), 'utf8').split(/^## /m)
   return sections.slice(1).map(section => {
     const [name = '', ...lines] = section.split('\n')
-    return { name, text: lines.join('\n'), needsAdapter: name.endsWith('[compat]') }
+    return { name, text: lines.join('\n') }
   })
 }
 
@@ -70,8 +68,5 @@ export async function runScript(machines: UserMachines, { name, text }: Script, 
   // before the prelude, which may put a release into PATH
   const dependencies = `${installation}; DEPENDENCIES=$INSTALLATION/node_modules/.cache/nightshift/executor-deps`
   const cwd = `script-${name.replaceAll(/\W+/g, '-')}`
-  const { stdout, stderr } = await machines.run([dependencies, prelude, installation, HELPERS, text].join('\n'), {
-    cwd
-  })
-  return { lines: stdout.split('\n'), stderr }
+  return await machines.run([dependencies, prelude, installation, HELPERS, text].join('\n'), { cwd })
 }

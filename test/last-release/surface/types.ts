@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import ts from 'typescript'
-import type { Surface } from './surface.ts'
+import type { Surface } from './surface-type.ts'
 
 const MAX_DEPTH = 5
 
@@ -17,6 +17,7 @@ export function typeSurface(root: string): Surface {
     declarations.some(
       node =>
         node.getSourceFile().fileName.startsWith(join(root, 'src')) &&
+        ts.getJSDocDeprecatedTag(node) === undefined &&
         (ts.getCombinedModifierFlags(node) & ts.ModifierFlags.NonPublicAccessibilityModifier) === 0
     )
 

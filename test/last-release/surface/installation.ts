@@ -6,9 +6,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { launch, type StartedNode } from '../../support/nodes.ts'
 
-/** A built checkout of any release, used through its command line in a temporary directory. */
+/** A built checkout of this or the last release, used through its command line in a temporary directory. */
 export class Installation {
-  readonly dir = mkdtempSync(join(tmpdir(), 'nightshift-compat-'))
+  readonly dir = mkdtempSync(join(tmpdir(), 'nightshift-surface-'))
   readonly #main: string
   readonly #runner: ChildProcess
   readonly #nodes: StartedNode[] = []

@@ -1,10 +1,8 @@
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
-import { existsSync } from 'node:fs'
-import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import type { Command, Option } from 'commander'
 import type { FastifyInstance, RouteOptions } from 'fastify'
-import type { Surface } from './surface.ts'
+import type { Surface } from './surface-type.ts'
 
 type Entry = [name: string, items: string[]]
 type Factories = Record<string, (...args: unknown[]) => FastifyInstance>
@@ -12,11 +10,7 @@ type Factories = Record<string, (...args: unknown[]) => FastifyInstance>
 const load = async <T = Record<string, object>>(root: string, file: string): Promise<T> =>
   (await import(join(root, 'src', file))) as T
 
-/** The first of these files that the checkout has: releases differ in layout. */
-const locate = (root: string, ...files: [string, ...string[]]): string =>
-  files.find(file => existsSync(join(root, 'src', file))) ?? files[0]
-
-/** What the checkout at `root` declares: exports, codes, commands with their flags, routes with their schemas. */
+/** What the checkout at `root` documents: exports, codes, commands with their flags, routes with their schemas. */
 export async function declaredSurface(root: string): Promise<Surface> {
   const exported = async (file: string, name: string): Promise<object> => (await load(root, file))[name] ?? {}
   const exitCodes = Object.values(await exported('cli/output.ts', 'EXIT'))
@@ -34,7 +28,7 @@ export async function declaredSurface(root: string): Promise<Surface> {
 }
 
 async function engines(root: string): Promise<Entry[]> {
-  const file = locate(root, 'data/engines/engines.ts', 'engines/engines.ts', 'engines/index.ts')
+  const file = 'data/engines/engines.ts'
   const { builtinEngines } = await load<typeof import('../../../src/data/engines/engines.ts')>(root, file)
   return builtinEngines
     .list()
@@ -50,8 +44,10 @@ async function commands(root: string): Promise<Entry[]> {
         ...(required ? [] : [`argument ${i + 1} optional`]),
         ...(variadic ? [`argument ${i + 1} repeatable`] : [])
       ])
-      entries.push([`${parent} ${name}`, [...args, ...command.options.flatMap(spellingsOf)]])
-      for (const child of command.commands) walk(child, `${parent} ${name}`)
+      // `map` leaves GNU parallel's other spellings out of its help
+      const options = command.options.filter(({ hidden }) => !hidden || name === 'map')
+      entries.push([`${parent} ${name}`, [...args, ...options.flatMap(spellingsOf)]])
+      for (const child of command.createHelp().visibleCommands(command)) walk(child, `${parent} ${name}`)
     }
   }
   // A command is defined only when the command line names it.
@@ -67,23 +63,9 @@ function spellingsOf({ short, long, required, optional, mandatory, argChoices = 
   return [short, long].flatMap(flag => (flag === undefined ? [] : suffixes.map(suffix => flag + suffix)))
 }
 
-/** Not every release exports its parser, so this intercepts it just before it would run. */
 async function parserFor(root: string, words: readonly string[]): Promise<Command> {
-  const { runCommand } = await load<{ runCommand: (argv: string[]) => Promise<number> }>(root, 'cli/program.ts')
-  const { prototype } = (createRequire(join(root, 'package.json'))('commander') as typeof import('commander')).Command
-  const original = Object.getOwnPropertyDescriptor(prototype, 'parseAsync') as PropertyDescriptor
-  const parsers: Command[] = []
-  prototype.parseAsync = async function (this: Command) {
-    parsers.push(this)
-    return this
-  }
-  try {
-    await runCommand(['node', 'nightshift', ...words])
-  } finally {
-    Object.defineProperty(prototype, 'parseAsync', original)
-  }
-  if (parsers[0] === undefined) throw new Error(`"nightshift ${words.join(' ')}" built no parser`)
-  return parsers[0]
+  const { programFor } = await load<typeof import('../../../src/cli/program.ts')>(root, 'cli/program.ts')
+  return await programFor(['node', 'nightshift', ...words], () => async () => undefined)
 }
 
 /** Stands in for a node while its routes are listed. No handler runs. */
@@ -93,17 +75,10 @@ const inert: object = new Proxy(() => undefined, {
 })
 
 async function routes(root: string): Promise<Entry[]> {
-  const file = locate(root, 'server/api/coordinator-api.ts', 'api/routes.ts', 'api/coordinator-api.ts')
-  const { createApi, createCoordinatorApi } = await load<Factories>(root, file)
-  const hasCompat = existsSync(join(root, 'src/compat'))
-  const quarantine = hasCompat ? await load<Factories>(root, 'compat/http/quarantine.ts') : undefined
-  const { createWorkerApi } = await load<Factories>(root, locate(root, 'server/api/worker.ts', 'api/worker.ts'))
+  const { createCoordinatorApi } = await load<Factories>(root, 'api/coordinator-api.ts')
+  const { createWorkerApi } = await load<Factories>(root, 'api/worker.ts')
   return [
-    ...(await routesOf(
-      'coordinator',
-      () => createApi?.(inert, 'token') ?? createCoordinatorApi?.(inert, { log: inert, localToken: 'token' })
-    )),
-    ...(await routesOf('coordinator', () => quarantine?.['createQuarantineApi']?.(inert, 'peer', inert, 'token'))),
+    ...(await routesOf('coordinator', () => createCoordinatorApi?.(inert, { log: inert, localToken: 'token' }))),
     ...(await routesOf('worker', () => createWorkerApi?.(inert, inert, 'token')))
   ]
 }
@@ -117,21 +92,23 @@ async function routesOf(role: string, create: () => FastifyInstance | undefined)
   unsubscribe('fastify.initialization', watch)
   await server?.ready()
   await server?.close()
-  return found.flatMap(({ method, url, schema = {} }) => {
-    const successes = Object.entries(schema.response ?? {}).filter(([status]) => status.startsWith('2'))
-    const fields = [
-      ...fieldsOf(schema.body, 'body', true),
-      ...fieldsOf(schema.querystring, 'query', true),
-      ...successes.flatMap(([status, response]) => fieldsOf(response, status, false))
-    ]
-    // HEAD routes and /v1/customer repeat the schemas of other routes.
-    return [method]
-      .flat()
-      .map((verb): Entry => [
-        `${role} ${verb} ${url.replace(/:\w+/g, ':')}`,
-        verb === 'HEAD' || url.startsWith('/v1/customer/') ? [] : fields
-      ])
-  })
+  return found
+    .filter(({ schema }) => schema?.hide !== true)
+    .flatMap(({ method, url, schema = {} }) => {
+      const successes = Object.entries(schema.response ?? {}).filter(([status]) => status.startsWith('2'))
+      const fields = [
+        ...fieldsOf(schema.body, 'body', true),
+        ...fieldsOf(schema.querystring, 'query', true),
+        ...successes.flatMap(([status, response]) => fieldsOf(response, status, false))
+      ]
+      // HEAD routes and /v1/customer repeat the schemas of other routes.
+      return [method]
+        .flat()
+        .map((verb): Entry => [
+          `${role} ${verb} ${url.replace(/:\w+/g, ':')}`,
+          verb === 'HEAD' || url.startsWith('/v1/customer/') ? [] : fields
+        ])
+    })
 }
 
 interface Schema {
