@@ -1,10 +1,8 @@
 import { chmod, chown, mkdir, readdir, rmdir } from 'node:fs/promises'
 import { join, relative } from 'node:path'
-import type { Limiter } from '../../util/limits/limiter.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
-import type { ImageRules, OwnerRules } from '../../model/owner-rules.ts'
-import type { ContainerTask, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
+import type { ContainerTask, Exposure, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
 import { cancelledFailure, entrypointMissing, withoutRun } from '../failures.ts'
 import { LogCapture } from '../log-capture.ts'
 import { isOwnerGone, ownerMark } from '../processes.ts'
@@ -15,6 +13,7 @@ import type { ResultAreas } from '../result-area.ts'
 import { sandboxProblem } from '../sandbox/isolation.ts'
 import { type AppDirCache, createTaskDirs, type TaskDirs } from '../task-dirs.ts'
 import { entryCommandsOf, noteFallback } from '../entry-commands.ts'
+import type { BackendOptions, ContainerBackend, ContainerFeatures } from './backend.ts'
 import { type AppOverlay, planAppOverlay } from './app-overlay.ts'
 import { type ContainerStart, prepareStart } from './container-start.ts'
 import { CONTAINER_GROUP, directCommand } from './direct-sandbox.ts'
@@ -25,23 +24,17 @@ import type { ReadyImage } from './image-store.ts'
 import { TaskImages } from './task-images.ts'
 import { containerApps, openScratch } from './workspace.ts'
 import { failureOf } from './engine.ts'
-import type { GpuDevice, GpuPool } from '../gpus/pool.ts'
+import type { GpuDevice } from '../gpus/pool.ts'
 import { runFile } from '../../util/run-file.ts'
+import { SELF_TEST_CONTAINER, selfTestProgram } from './self-test.ts'
+import { selfTestFailure } from '../self-test.ts'
+import { bubblewrapFeatures } from '../sandbox/bubblewrap.ts'
+import { containerGpuLimits } from '../gpus/containers.ts'
+import { CAN_PIN_PROGRAMS } from '../programs/cpu-affinity.ts'
+import { imageArchitecture } from '../../model/machine.ts'
+import { NO_NETWORK_NAMESPACE } from './exposure.ts'
 
 const COMMAND_TIMEOUT_MS = 10_000
-
-interface DirectOptions {
-  readonly scratchDir: string
-  readonly rules: ImageRules
-  readonly imageNames?: () => OwnerRules['images'] | undefined
-  readonly slots: Limiter
-  readonly gpus: GpuPool
-  readonly coresPerSlot: number
-  readonly cores: number
-  /** scheduling priority, 0 to 19 */
-  readonly niceness?: () => number
-  readonly log: (message: string) => void
-}
 
 interface Start {
   readonly container: ContainerTask
@@ -54,17 +47,18 @@ interface Start {
 }
 
 /** Engineless containers: started with bubblewrap from unpacked images. */
-export class DirectContainers {
+export class DirectContainers implements ContainerBackend {
   readonly images: TaskImages
   readonly areas: ResultAreas
-  readonly #options: DirectOptions
+  readonly #options: BackendOptions
   readonly #shared: SharedDir
   readonly #store: DirectoryImageStore
   readonly #apps: AppDirCache
   readonly #groups: ControlGroups | undefined
+  #hasNetworkNamespaces = true
 
   private constructor(
-    options: DirectOptions,
+    options: BackendOptions,
     shared: SharedDir,
     store: DirectoryImageStore,
     images: TaskImages,
@@ -80,8 +74,24 @@ export class DirectContainers {
     this.#apps = containerApps(shared.path, options.rules)
   }
 
-  /** Cleans up after a crashed node. Throws NS_E_PLATFORM if bubblewrap does not work. */
-  static async open(options: DirectOptions): Promise<DirectContainers> {
+  /** Cleans up after a crashed node and runs a test task. Throws NS_E_PLATFORM. */
+  static async open(options: BackendOptions, signal: AbortSignal): Promise<DirectContainers> {
+    const { runtime } = options
+    if (runtime !== undefined)
+      throw new NightshiftError('NS_E_PLATFORM', `containers must run in ${runtime} here, which needs an engine`, {
+        remedy: 'start Docker; the worker retries automatically'
+      })
+    const backend = await DirectContainers.#prepare(options)
+    try {
+      await backend.#selfTest(signal)
+    } catch (error) {
+      await backend.close()
+      throw error
+    }
+    return backend
+  }
+
+  static async #prepare(options: BackendOptions): Promise<DirectContainers> {
     const { scratchDir, rules, imageNames, log } = options
     const problem = await sandboxProblem()
     if (problem !== undefined)
@@ -105,26 +115,49 @@ export class DirectContainers {
     }
   }
 
-  /** Whether cgroups enforce the limits of memory and processes. Otherwise usage is sampled. */
-  get hasKernelLimits(): boolean {
-    return this.#groups !== undefined
+  async #selfTest(signal: AbortSignal): Promise<void> {
+    const empty = { id: await this.#store.emptyRoot(), volumes: [] }
+    const run = async (task: Task, io: TaskIo): Promise<TaskOutcome> =>
+      await this.#runIn(empty, task, io, SELF_TEST_CONTAINER)
+    const failure = await selfTestFailure(run, 'docker', selfTestProgram(), signal)
+    if (failure !== undefined)
+      throw new NightshiftError('NS_E_PLATFORM', `containers do not run here: ${failure.message} ${failure.stderr}`, {
+        remedy: 'install Docker or Podman'
+      })
+    this.#hasNetworkNamespaces = (await bubblewrapFeatures()).unshareNet
   }
 
-  /** For the self-test. */
-  async emptyImage(): Promise<ReadyImage> {
-    return { id: await this.#store.emptyRoot(), volumes: [] }
+  get features(): ContainerFeatures {
+    const gpus = containerGpuLimits(this.#options.gpus.devices(), undefined, this.#options.gpusNeedEngine)
+    return { runtimes: [], egress: false, pinsCpus: CAN_PIN_PROGRAMS, gpus, architecture: imageArchitecture() }
+  }
+
+  get exposure(): Exposure | undefined {
+    return this.#hasNetworkNamespaces ? undefined : NO_NETWORK_NAMESPACE
+  }
+
+  get isSampled(): boolean {
+    return this.#groups === undefined
+  }
+
+  /** There is no daemon that could fail to respond. */
+  async ping(): Promise<void> {}
+
+  /** Only an engine has images of the owner's. */
+  async localImage(): Promise<undefined> {
+    return undefined
   }
 
   async run(task: Task, io: TaskIo, container: ContainerTask): Promise<TaskOutcome> {
     const image = await this.images.acquire(container.image, io.imagePart, io.signal)
     try {
-      return await this.runIn(image, task, io, container)
+      return await this.#runIn(image, task, io, container)
     } finally {
       this.images.release(container.image)
     }
   }
 
-  async runIn(image: ReadyImage, task: Task, io: TaskIo, container: ContainerTask): Promise<TaskOutcome> {
+  async #runIn(image: ReadyImage, task: Task, io: TaskIo, container: ContainerTask): Promise<TaskOutcome> {
     const inputs = join(this.#shared.path, 'inputs')
     const cachePath = (path: string): string => join(this.#shared.path, relative(this.#options.scratchDir, path))
     const overlay = await planAppOverlay(task, await unpackedAppDir(image.id), io)
