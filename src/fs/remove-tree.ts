@@ -5,6 +5,8 @@ import { basename, dirname, isAbsolute, join } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
 import { runFile } from '../util/run-file.ts'
 import { ignoreMissing } from '../util/fallible.ts'
+import { removeByDescriptors } from './remove-tree-program.ts'
+import { callSource } from '../util/call-source.ts'
 
 const REMOVE_TIMEOUT_MS = 300_000
 
@@ -55,31 +57,31 @@ async function removeInProcess(root: string, mayChange: boolean): Promise<boolea
 export async function removeTree(path: string): Promise<void> {
   // Unlike the system command, Node's `rm` has a TOCTOU race with symlinks and fails on non-UTF-8 names.
   // Windows lacks that command, but has no host-visible container directories either.
-  if (process.platform === 'win32') await rm(path, { recursive: true, force: true })
-  else if (existsSync(dirname(path))) {
-    // Relative PATH entries would resolve against the untrusted working directory.
-    const searched = [...(process.env['PATH'] ?? '').split(':').filter(isAbsolute), '/usr/bin', '/bin']
-    // Use `cwd`, because a /proc/self/fd path is meaningless in the child.
-    const options = { cwd: dirname(path), timeout: REMOVE_TIMEOUT_MS, env: { PATH: searched.join(':') } }
-    const name = basename(path)
-    // macOS rm lacks this option.
-    const oneFileSystem = process.platform === 'linux' ? ['--one-file-system'] : []
-    const remove = async (): Promise<unknown> => await runFile('rm', ['-rf', ...oneFileSystem, '--', name], options)
-    await remove().catch(async (error: Error & Pick<ExecFileException, 'signal'>) => {
-      // Timed out, and the fallbacks are slower.
-      if (typeof error.signal === 'string') throw error
-      // The app may have removed directory permissions, or this is BusyBox rm, which also lacks the option.
-      if (process.platform === 'linux') return await removeByDescriptor(path)
-      // chmod can be raced into following a symlink, so use a fixed mode, not one derived from the app's.
-      await runFile('chmod', ['-R', '700', '--', name], options)
-      await remove()
-    })
+  if (process.platform === 'win32') return await rm(path, { recursive: true, force: true })
+  if (!existsSync(dirname(path))) return
+  // Relative PATH entries would resolve against the untrusted working directory.
+  const searched = [...(process.env['PATH'] ?? '').split(':').filter(isAbsolute), '/usr/bin', '/bin']
+  // Use `cwd`, because a /proc/self/fd path is meaningless in the child.
+  const options = { cwd: dirname(path), timeout: REMOVE_TIMEOUT_MS, env: { PATH: searched.join(':') } }
+  const name = basename(path)
+  // macOS rm lacks this option.
+  const oneFileSystem = process.platform === 'linux' ? ['--one-file-system'] : []
+  const remove = async (): Promise<unknown> => await runFile('rm', ['-rf', ...oneFileSystem, '--', name], options)
+  try {
+    await remove()
+  } catch (error) {
+    const hasTimedOut = typeof (error as ExecFileException).signal === 'string'
+    if (hasTimedOut) throw error
+    // The app may have removed directory permissions.
+    if (process.platform === 'linux') return await removeByDescriptor(path)
+    // chmod can be raced into following a symlink, so use a fixed mode, not one derived from the app's.
+    await runFile('chmod', ['-R', '700', '--', name], options)
+    await remove()
   }
 }
 
 /**
- * Removes a tree, restoring directory permissions as it goes. Resolves paths relative to open descriptors because
- * `chmod -R` can follow symlinks. Runs in a child process, which is ten times faster.
+ * Removes a tree whose directories may lack permissions. Runs in a child process, which is ten times faster.
  */
 async function removeByDescriptor(path: string): Promise<void> {
   // Do not start Node in the parent directory, which may belong to an image.
@@ -88,47 +90,12 @@ async function removeByDescriptor(path: string): Promise<void> {
     `/proc/${process.pid}/`
   )
   const options = { cwd: '/', timeout: REMOVE_TIMEOUT_MS, env: {} }
-  await runFile(process.execPath, ['-e', REMOVE_SCRIPT, name], options).catch((error: ExecFileException) => {
-    throw new NightshiftError('NS_E_DISK', `${path} stays: ${error.stderr?.toString() || (error.signal ?? error.code)}`)
-  })
+  await runFile(process.execPath, ['-e', callSource(removeByDescriptors, name)], options).catch(
+    (error: ExecFileException) => {
+      throw new NightshiftError(
+        'NS_E_DISK',
+        `${path} stays: ${error.stderr?.toString() || (error.signal ?? error.code)}`
+      )
+    }
+  )
 }
-
-const REMOVE_SCRIPT = `
-const fs = require('node:fs')
-// The first flag is O_PATH, which opens a directory regardless of its permissions.
-const OPEN_FLAGS = 0o10000000 | fs.constants.O_DIRECTORY | fs.constants.O_NOFOLLOW
-// Each level takes two descriptors, so deeper directories are moved to the top.
-const MAX_OPEN_DEPTH = 16
-let top
-function remove(path, depth) {
-  try {
-    return fs.unlinkSync(path)
-  } catch (error) {
-    if (error.code === 'ENOENT') return
-    if (error.code !== 'EISDIR') throw error
-  }
-  const held = fs.openSync(path, OPEN_FLAGS)
-  const [here, { dev, mode }] = ['/proc/self/fd/' + held + '/', fs.fstatSync(held)]
-  top ??= { here, dev }
-  if (dev !== top.dev) throw new Error('another disk is mounted in it')
-  if ((mode & 0o700) !== 0o700) fs.chmodSync(here, 0o700)
-  if (depth === MAX_OPEN_DEPTH) {
-    fs.renameSync(path, top.here + require('node:crypto').randomUUID())
-    top.hasMore = true
-  } else {
-    do {
-      if (depth === 0) top.hasMore = false
-      const list = fs.opendirSync(here, { encoding: 'buffer' })
-      for (let entry; (entry = list.readSync()); ) remove(Buffer.concat([Buffer.from(here), entry.name]), depth + 1)
-      list.closeSync()
-    } while (depth === 0 && top.hasMore)
-    fs.rmdirSync(path)
-  }
-  fs.closeSync(held)
-}
-try {
-  remove(process.argv[1], 0)
-} catch (error) {
-  process.stderr.write(error.message)
-  process.exitCode = 1
-}`

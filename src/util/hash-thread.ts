@@ -1,21 +1,12 @@
 import { once } from 'node:events'
 import { availableParallelism } from 'node:os'
 import { Worker } from 'node:worker_threads'
+import { hashParts } from './hash-thread-program.ts'
+import { callSource } from './call-source.ts'
 
 /** Each takes about 10 MiB. */
 const MAX_THREADS = Math.min(3, availableParallelism())
 const IDLE_MS = 5000
-
-const PROGRAM = `
-  const { createHash } = require('node:crypto')
-  const { parentPort } = require('node:worker_threads')
-  const hashes = new Map()
-  parentPort.on('message', ({ id, buffer, length, isLast }) => {
-    const hash = (hashes.get(id) ?? createHash('sha256')).update(buffer.subarray(0, length))
-    if (isLast) hashes.delete(id)
-    else hashes.set(id, hash)
-    parentPort.postMessage({ buffer, digest: isLast ? hash.digest('hex') : '' }, [buffer.buffer])
-  })`
 
 export interface HashedPart {
   /** the request's buffer, to be filled again */
@@ -43,7 +34,7 @@ export async function openThreadedHash(): Promise<HashPart | undefined> {
 /** It keeps the process alive only while it has work, and ends when it is idle. */
 class HashThread {
   streams = 0
-  readonly #worker = new Worker(PROGRAM, { eval: true, execArgv: [] })
+  readonly #worker = new Worker(callSource(hashParts), { eval: true, execArgv: [] })
   readonly #online = once(this.#worker, 'online')
   readonly #pending: Omit<PromiseWithResolvers<HashedPart>, 'promise'>[] = []
   readonly #idleTimer = setTimeout(() => this.#endIfIdle(), IDLE_MS).unref()

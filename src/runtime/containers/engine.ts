@@ -11,6 +11,8 @@ import { abortable, deadline } from '../../util/deadline.ts'
 import { cancelledFailure, diskFull, type Failure, nodeFailure, sandboxFailure, TaskFailure } from '../failures.ts'
 import { endAllProcesses } from '../first-process.ts'
 import { hasThreads, isAlive, markByNsPids, processFile, signalProcess } from '../processes.ts'
+import { removeOrphans } from './cleanup-program.ts'
+import { callSource } from '../../util/call-source.ts'
 
 /** Properties of an engine that change how containers are created. */
 export interface EngineInfo {
@@ -297,37 +299,6 @@ async function removeFromEngine(container: Docker.Container): Promise<void> {
   await container.remove({ force: true, v: true }).catch(ignoreStatus(404, 409))
 }
 
-/** Standalone version of `removeContainer` for all containers with a label. Runs after the node has died. */
-const CLEANUP_SCRIPT = `
-const [socketPath, filters] = process.argv.slice(1)
-const ask = (method, path, then = () => {}) => {
-  let text = ''
-  require('node:http')
-    .request({ socketPath, method, path }, answer =>
-      answer.on('data', part => (text += part)).on('end', () => then(text)))
-    .end()
-}
-const fs = require('node:fs')
-const read = (pid, file) => fs.readFileSync('/proc/' + pid + '/' + file, 'utf8')
-const kill = pid => {
-  try {
-    process.kill(pid, 'SIGKILL')
-    for (const thread of fs.readdirSync('/proc/' + pid + '/task'))
-      for (const child of read(pid, 'task/' + thread + '/children').match(/[0-9]+/g) ?? []) kill(Number(child))
-  } catch {}
-}
-ask('GET', '/containers/json?all=1&filters=' + encodeURIComponent(filters), text => {
-  for (const { Id } of JSON.parse(text))
-    ask('GET', '/containers/' + Id + '/json', text => {
-      try {
-        const { Pid } = JSON.parse(text).State
-        const [, parent] = /\\nPPid:.([0-9]+)/.exec(read(Pid, 'status'))
-        if (read(parent, 'cmdline').includes(Id)) kill(Pid)
-      } catch {}
-      setTimeout(ask, ${EXIT_WAIT_MS}, 'DELETE', '/containers/' + Id + '?force=1&v=1')
-    })
-})`
-
 /**
  * Starts a watchdog that removes this process's containers if it dies; they would otherwise outlive every deadline
  * until a node restarts. The watchdog is a shell blocked on a pipe, so it costs almost nothing.
@@ -336,7 +307,14 @@ ask('GET', '/containers/json?all=1&filters=' + encodeURIComponent(filters), text
  */
 export function guardContainers(socket: string, mark: string): () => void {
   const filters = JSON.stringify({ label: [`${LABEL.process}=${mark}`] })
-  const args = ['-c', 'read end; exec "$@"', 'sh', process.execPath, '-e', CLEANUP_SCRIPT, socket, filters]
+  const args = [
+    '-c',
+    'read end; exec "$@"',
+    'sh',
+    process.execPath,
+    '-e',
+    callSource(removeOrphans, socket, filters, EXIT_WAIT_MS)
+  ]
   // detached: it must survive signals to the node's process group, such as Ctrl-C
   const child = spawn('/bin/sh', args, { stdio: ['pipe', 'ignore', 'ignore'], detached: true })
   // without the watchdog, the next node start cleans up

@@ -1,4 +1,6 @@
 import { Worker } from 'node:worker_threads'
+import { stopOversized } from './memory-guard-program.ts'
+import { callSource } from '../../util/call-source.ts'
 
 /** The /proc status fields that count as memory; see `RunnerProcess.residentBytes`. */
 export const MEMORY_LINES = /\nVm(?:RSS|Swap|PTE):\s+(\d+) kB/g
@@ -6,22 +8,6 @@ export const MEMORY_LINES = /\nVm(?:RSS|Swap|PTE):\s+(\d+) kB/g
 const POLL_MS = 100
 /** Idle timeout of the thread, which takes about 10 MiB. */
 const IDLE_MS = 5000
-
-const PROGRAM = `
-const { readFileSync } = require('node:fs')
-const { parentPort, workerData: lines } = require('node:worker_threads')
-let limits = new Map()
-parentPort.on('message', all => (limits = all))
-setInterval(() => {
-  for (const [pid, maxBytes] of limits) {
-    try {
-      const sizes = [...readFileSync('/proc/' + pid + '/status', 'utf8').matchAll(lines)]
-      if (sizes.reduce((sum, [, kib]) => sum + kib * 1024, 0) > maxBytes) process.kill(pid, 'SIGSTOP')
-    } catch {
-      // the process has exited
-    }
-  }
-}, ${POLL_MS})`
 
 /** Byte limits by pid. */
 const limits = new Map<number, number>()
@@ -46,7 +32,7 @@ export function guardMemory(pid: number, maxBytes: number | undefined): void {
 /** If this fails, for example with EMFILE, only the node's polling applies until the next runner starts. */
 function startThread(): Worker | undefined {
   try {
-    const started = new Worker(PROGRAM, { eval: true, execArgv: [], workerData: MEMORY_LINES })
+    const started = new Worker(callSource(stopOversized, MEMORY_LINES.source, POLL_MS), { eval: true, execArgv: [] })
     started.on('error', () => {
       if (thread === started) thread = undefined
     })

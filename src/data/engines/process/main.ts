@@ -17,6 +17,8 @@ import { Warnings } from '../warnings.ts'
 import type { ChunkItem, ListedResult, SourceRange } from './engine-process.ts'
 import { EngineRpcChannel, type EngineRpcMessage } from './rpc-channel.ts'
 import { scanChunks } from './scan.ts'
+import { watchProcess } from './watchdog.ts'
+import { callSource } from '../../../util/call-source.ts'
 
 // Child side of engine-process.ts. Runs one engine and does its I/O through the node, except for scanned files.
 
@@ -119,22 +121,9 @@ async function assemble(name: string, chunkCount: number, params: Params, notes:
   await (builtinEngines.assembler(name) as Assembler).assemble(results, { write }, params, { signal, warn, notes })
 }
 
-/**
- * Watchdog: kills this process if it exceeds its memory limit, hangs or is orphaned. Runs in a thread, since the
- * engine may be stuck in a regex. The signal tells the node the cause.
- */
-const WATCHDOG_SOURCE = `
-const { node, maxBytes, maxMs, beats } = require('node:worker_threads').workerData
-let silentMs = 0
-setInterval(() => {
-  silentMs = Atomics.exchange(beats, 0, 0) === 0 ? silentMs + 100 : 0
-  if (process.ppid !== node || process.memoryUsage.rss() > maxBytes) process.kill(process.pid, 'SIGKILL')
-  if (silentMs > maxMs) process.kill(process.pid, 'SIGALRM')
-}, 100)`
-
 const [node, maxBytes, maxMs] = process.argv.slice(2).map(Number)
 const beats = new Int32Array(new SharedArrayBuffer(4))
-new Worker(WATCHDOG_SOURCE, { eval: true, execArgv: [], workerData: { node, maxBytes, maxMs, beats } }).unref()
+new Worker(callSource(watchProcess), { eval: true, execArgv: [], workerData: { node, maxBytes, maxMs, beats } }).unref()
 setInterval(() => Atomics.store(beats, 0, 1), 100)
 
 process.on('message', message => channel.receive(message as EngineRpcMessage))
