@@ -1,6 +1,5 @@
 import { type Command, InvalidArgumentError, Option } from 'commander'
-import type { StringValue } from 'ms'
-import ms from 'ms'
+import { parseDuration } from '../util/duration.ts'
 
 /** A command handler. Returns the exit code; undefined means 0. */
 type Action = (...args: never[]) => Promise<number | void>
@@ -57,10 +56,10 @@ export function integerInRange(min: number, max: number): (text: string) => numb
 export const parseNonNegativeNumber = numberIn(0, Number.MAX_SAFE_INTEGER)
 export const parseNonNegativeInt = integerInRange(0, Number.MAX_SAFE_INTEGER)
 
-/** Parses a duration like `90s`, `30m`, `2h` or `1d` into milliseconds. */
+/** Parses a duration like `90s`, `1h30m` or `1d` into milliseconds. */
 export function parseDurationOption(text: string): number {
-  const value = /^\d+(\.\d+)?\s*[a-z]+$/i.test(text) ? (ms(text as StringValue) as number | undefined) : undefined
-  if (value !== undefined && Number.isFinite(value) && value >= 1) return value
+  const value = parseDuration(text)
+  if (Number.isFinite(value) && value >= 1) return value
   throw new InvalidArgumentError('It must be a length of time, like 30m, 2h or 30d.')
 }
 

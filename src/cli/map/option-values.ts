@@ -3,6 +3,7 @@ import { MAX_OK_CODE } from '../../model/command.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { Halt } from '../../commands/client/types.ts'
 import { say } from '../output.ts'
+import { parseDuration } from '../../util/duration.ts'
 
 /** The most commands that run at once. */
 const MAX_JOBS = LIMITS.parallelCommands
@@ -43,15 +44,13 @@ export function parseBlockSize(text: string): number {
   throw new InvalidArgumentError('Write a size, like 100k or 10M.')
 }
 
-const SECONDS: Readonly<Record<string, number>> = { s: 1, m: 60, h: 3600, d: 86_400 }
 /** Below the longest delay of a timer. */
 const MAX_DAYS = 20
 
 /** Parses `90`, `0.5`, `5m` and `1h30m`. */
 export function secondsFrom(min: number): (text: string) => number {
   return text => {
-    const parts = text.split(/(?<=[smhd])/).map(part => /^(.+?)([smhd])?$/.exec(part) ?? [])
-    const seconds = parts.reduce((sum, [, amount, unit = 's']) => sum + Number(amount) * (SECONDS[unit] ?? NaN), 0)
+    const seconds = parseDuration(text, 's') / 1000
     if (seconds >= min && seconds <= MAX_DAYS * 86_400) return seconds
     throw new InvalidArgumentError(`Write a time from ${min}s to ${MAX_DAYS}d, like 90, 5m or 1h30m.`)
   }

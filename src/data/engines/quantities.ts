@@ -1,4 +1,4 @@
-import ms, { type StringValue } from 'ms'
+import { parseDuration } from '../../util/duration.ts'
 
 /** JSON Schema of a size: a number of bytes, or text with a unit. */
 export const SIZE = {
@@ -35,14 +35,13 @@ export const DURATION = {
       type: 'string',
       maxLength: 32,
       pattern:
-        '^\\s*(?=[0-9.]*[1-9])[0-9]+(\\.[0-9]+)?\\s*' +
-        '(ms|s|secs?|seconds?|m|mins?|minutes?|h|hours?|d|days?|w|weeks?)?\\s*$'
+        '^(?=.*[1-9])\\s*([0-9]+(\\.[0-9]+)?\\s*|([0-9]+(\\.[0-9]+)?\\s*' +
+        '(ms|s|secs?|seconds?|m|mins?|minutes?|h|hours?|d|days?|w|weeks?)\\s*)+)$'
     }
   ]
 } as const
 
-/** The seconds of a valid length of time: `90`, `"90s"`, `"1.5h"`, `"1 week"`. */
+/** The seconds of a valid length of time: `90`, `"90s"`, `"1h30m"`, `"1 week"`. */
 export function parseSeconds(value: unknown): number {
-  const text = String(value).trim()
-  return /^[\d.]+$/.test(text) ? Number(text) : ms(text as StringValue) / 1000
+  return typeof value === 'number' ? value : parseDuration(String(value), 's') / 1000
 }
