@@ -6,7 +6,7 @@ import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { lock } from 'proper-lockfile'
 
-const GENERATED = /^src.protocol.(control|blob)\.ts$/
+const GENERATED = /^src.protocol(.generated.*)?$/
 
 /** @param {string} path */
 function changedAt(path) {
@@ -32,7 +32,7 @@ const unlock = await lock('node_modules/.build', {
   retries: { forever: true, maxTimeout: 1000 }
 })
 if (process.argv.includes('--proto')) {
-  await runIfStale('proto', 'src/protocol/blob.ts', ['src/protocol/control.proto', 'src/protocol/blob.proto'])
+  await runIfStale('proto', 'src/protocol/generated/blob.js', ['src/protocol/control.proto', 'src/protocol/blob.proto'])
 } else if (process.argv.includes('--types')) {
   await runIfStale('build:types', 'dist/index.d.ts', ['dist/licenses.txt', 'scripts/types.mjs'])
 } else {

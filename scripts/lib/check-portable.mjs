@@ -6,6 +6,11 @@ import ts from 'typescript'
 const NODE_GLOBALS = new Set(['Buffer', 'process', 'setImmediate', 'clearImmediate', 'require', 'global'])
 /** A browser's timer is a number. */
 const TIMER_METHODS = new Set(['unref', 'refresh', 'hasRef'])
+/** Node 26 has these, and the oldest browsers of docs/browsers.md do not. */
+const NEWER_METHODS = new Set(['getOrInsert', 'getOrInsertComputed'])
+const NEWER_GLOBALS = new Set(['Temporal', 'DisposableStack', 'AsyncDisposableStack'])
+/** A tab has no schedule, so it never gets to the dates in this file. */
+const UNUSED_IN_TABS = 'src/worker/owner/schedule.ts'
 
 /**
  * Follows the run-time imports of `entries` as a browser build does, and lists every use of Node in the files reached.
@@ -30,7 +35,8 @@ export async function portabilityProblems(entries) {
       return resolved
     },
     transform(code, file) {
-      if (file.endsWith('.ts')) for (const name of nodeUses(file, code)) report(file, `uses ${name}`)
+      if (!file.endsWith('.ts') || file.endsWith(UNUSED_IN_TABS)) return
+      for (const name of nodeUses(file, code)) report(file, `uses ${name}`)
     }
   }
   const options = { input: entries, platform: 'browser', moduleTypes: { '.py': 'text' }, logLevel: 'silent' }
@@ -40,18 +46,20 @@ export async function portabilityProblems(entries) {
   return problems
 }
 
-/** @returns {Set<string>} Node's globals that the file uses without declaring them, and its timer methods */
+/** @returns {Set<string>} what the file uses that browsers lack: globals that it does not declare, methods, `using` */
 function nodeUses(file, code) {
   const [used, declared] = [new Set(), new Set()]
   const visit = node => {
     if (ts.isTypeNode(node) && !ts.isExpressionWithTypeArguments(node)) return
+    if (ts.isVariableDeclarationList(node) && (node.flags & ts.NodeFlags.Using) !== 0) used.add('using')
     if (ts.isIdentifier(node)) {
       const { parent, text } = node
       const isName = parent.name === node && !ts.isShorthandPropertyAssignment(parent)
-      if (isName && ts.isPropertyAccessExpression(parent) && TIMER_METHODS.has(text)) used.add(`.${text}()`)
+      const isMissingMethod = TIMER_METHODS.has(text) || NEWER_METHODS.has(text)
+      if (isName && ts.isPropertyAccessExpression(parent) && isMissingMethod) used.add(`.${text}()`)
       if (isName && (ts.isImportSpecifier(parent) || ts.isVariableDeclaration(parent) || ts.isParameter(parent)))
         declared.add(text)
-      if (!isName && parent.propertyName !== node && NODE_GLOBALS.has(text)) used.add(text)
+      if (!isName && parent.propertyName !== node && (NODE_GLOBALS.has(text) || NEWER_GLOBALS.has(text))) used.add(text)
     }
     ts.forEachChild(node, visit)
   }

@@ -1,12 +1,12 @@
 import { pipeline } from 'node:stream/promises'
 import { isatty } from 'node:tty'
+import { styleText } from 'node:util'
 import { asNightshiftError, type ErrorCode } from '../model/errors.ts'
 import { shortened } from '../model/reasons.ts'
 import { saveToUserPath } from '../fs/replace-file.ts'
 import { withoutControls } from '../util/terminal-text.ts'
 import { present } from '../util/format.ts'
 import Table from 'cli-table3'
-import picocolors from 'picocolors'
 import { withDataOption } from './hints.ts'
 
 export type Format = 'table' | 'json'
@@ -131,7 +131,7 @@ const USAGE_ERRORS: readonly ErrorCode[] = [
  * could conceal part of a command that the user copies.
  */
 export function printable(text: string): string {
-  if (!colours.isColorSupported) return escapeControls(text)
+  if (!isColoured) return escapeControls(text)
   return text
     .split(/(\u001b\[(?:[12]|22|3[1239])m)/)
     .map((part, i) => (i % 2 === 1 ? part : escapeControls(part)))
@@ -147,13 +147,19 @@ export function escapeControls(text: string): string {
 }
 
 /** Colours only at a terminal, unless https://no-color.org or https://force-color.org say otherwise. */
-export const colours = picocolors.createColors(wantsColours())
+const isColoured = styleText('red', '.', { stream: isatty(1) ? process.stderr : process.stdout }) !== '.'
 
-function wantsColours(): boolean {
-  const { NO_COLOR, FORCE_COLOR } = process.env
-  if (NO_COLOR !== undefined && NO_COLOR !== '') return false
-  if (FORCE_COLOR !== undefined && FORCE_COLOR !== '') return FORCE_COLOR !== '0'
-  return isatty(1) && isatty(2)
+const styled =
+  (format: Parameters<typeof styleText>[0]) =>
+  (text: string): string =>
+    isColoured ? styleText(format, text, { validateStream: false }) : text
+
+export const colours = {
+  bold: styled('bold'),
+  dim: styled('dim'),
+  green: styled('green'),
+  red: styled('red'),
+  yellow: styled('yellow')
 }
 
 /** As `saveToUserPath`, but "-" is standard output. */

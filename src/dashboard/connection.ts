@@ -16,12 +16,13 @@ const PROOF = 'nightshift-proof'
 
 /** An error response from the node, or a failure to reach it. */
 export class ApiRequestError extends Error {
-  constructor(
-    message: string,
-    readonly code: string,
-    readonly remedy?: string
-  ) {
+  readonly code: string
+  readonly remedy: string | undefined
+
+  constructor(message: string, code: string, remedy?: string) {
     super(message)
+    this.code = code
+    this.remedy = remedy
   }
 }
 

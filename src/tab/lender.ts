@@ -108,8 +108,8 @@ class Lending {
   }
 }
 
-/** The newest of the features that the worker needs. Browsers have had them since 2024. */
+/** The newest of the features that the worker needs; docs/browsers.md names the browsers that have them. */
 function requireFeatures(): void {
-  const hasAll = 'WebAssembly' in globalThis && 'withResolvers' in Promise && 'any' in AbortSignal
+  const hasAll = 'WebAssembly' in globalThis && 'Iterator' in globalThis && 'fromHex' in Uint8Array
   if (!hasAll) throw new TabError('BROWSER_UNSUPPORTED', 'This browser is too old, or WebAssembly is off. Update it.')
 }

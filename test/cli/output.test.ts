@@ -36,7 +36,7 @@ describe('terminal output', () => {
   it('keeps colours only where it uses them, and escapes other sequences', () => {
     const write = vi.spyOn(process.stdout, 'write').mockReturnValue(true)
     print('\u001b[31mred\u001b[39m \u001b]0;owned\u0007\u001b[8mhidden')
-    const red = colours.isColorSupported ? '\u001b[31mred\u001b[39m' : '\\x1b[31mred\\x1b[39m'
+    const red = colours.red('') !== '' ? '\u001b[31mred\u001b[39m' : '\\x1b[31mred\\x1b[39m'
     expect(write.mock.calls).toEqual([[`${red} \\x1b]0;owned\\x07\\x1b[8mhidden\n`]])
     write.mockRestore()
   })

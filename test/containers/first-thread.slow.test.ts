@@ -82,7 +82,7 @@ describe.runIf(canRun)('a container whose PID 1 has a zombie main thread', () =>
     const { isThere } = await start(skip)
     const script = `const { guardContainers } = await import('./src/runtime/containers/engine.ts')
       guardContainers(...${JSON.stringify([SOCKET, processes.processMark()])})`
-    execFileSync(process.execPath, ['--import', 'tsx', '--input-type=module', '-e', script])
+    execFileSync(process.execPath, ['--input-type=module', '-e', script])
     await vi.waitUntil(() => !isThere())
   })
 
@@ -110,7 +110,7 @@ describe.runIf(canRun && spawnSync('unshare', [...PID_NAMESPACE_FLAGS, 'true']).
       ['run in no Podman whose processes it cannot see', ['unshare', ...PID_NAMESPACE_FLAGS], refusal],
       ['run in none whose processes it may not kill', ['setpriv', '--bounding-set=-kill', '--inh-caps=-kill'], refusal]
     ])('%s', (_, [file = '', ...args], expected) => {
-      const node = [process.execPath, '--import', 'tsx', '--input-type=module', '-e', script]
+      const node = [process.execPath, '--input-type=module', '-e', script]
       expect(execFileSync(file, [...args, ...node], { encoding: 'utf8' })).toContain(expected)
     })
   }

@@ -12,7 +12,7 @@ async function program(): Promise<string> {
   const files = await readdir('src', { recursive: true })
   const used = files
     .map(file => file.replaceAll('\\', '/'))
-    .filter(file => file.endsWith('.ts') && !DEFINITIONS.includes(file) && !/^protocol\/(control|blob)\.ts$/.test(file))
+    .filter(file => file.endsWith('.ts') && !DEFINITIONS.includes(file) && !file.startsWith('protocol/generated/'))
   const texts = await Promise.all(used.map(async file => await readFile(`src/${file}`, 'utf8')))
   return texts.join('\n').replace(/^\s*(\/\/|\/?\*).*$/gm, '')
 }

@@ -1,7 +1,6 @@
 import { readdir, readFile } from 'node:fs/promises'
 import { expect, it } from 'vitest'
 
-const GENERATED = ['protocol/control.ts', 'protocol/blob.ts']
 /** A twin has the exports of the module that it replaces in a browser. */
 const TWIN = /\.browser\.ts$/
 const EXPORT = /^export (?:async |abstract )?(?:function\*?|const|class|interface|type) (\w+)/gm
@@ -9,7 +8,7 @@ const EXPORT = /^export (?:async |abstract )?(?:function\*?|const|class|interfac
 it('exports each name from one file, so that a name has one meaning', async () => {
   const filesByName = new Map<string, Set<string>>()
   for (const file of await readdir('src', { recursive: true })) {
-    if (!/\.tsx?$/.test(file) || GENERATED.includes(file) || TWIN.test(file)) continue
+    if (!/\.tsx?$/.test(file) || file.startsWith('protocol/generated/') || TWIN.test(file)) continue
     for (const [, name = ''] of (await readFile(`src/${file}`, 'utf8')).matchAll(EXPORT))
       filesByName.set(name, (filesByName.get(name) ?? new Set<string>()).add(file))
   }

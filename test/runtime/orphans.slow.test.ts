@@ -77,7 +77,7 @@ describe.runIf(hasGroups && isolations.length > 1)('a paused program whose node 
       }), () => {}) }
       const bundle = [{ path: 'main.sh', size: content.length, content }]
       await executor.run({ ...task, bundle }, { signal: new AbortController().signal, gate })`
-    const node = spawn(process.execPath, ['--import', 'tsx', '--input-type=module', '-e', script], {
+    const node = spawn(process.execPath, ['--input-type=module', '-e', script], {
       stdio: ['pipe', 'ignore', 'inherit']
     })
     const gone = once(node, 'exit')
@@ -109,7 +109,7 @@ describe.skipIf(process.platform !== 'linux')('containers of an engine', () => {
         const end = guardContainers(${JSON.stringify(socket)}, 'mark')
         ${then}
         process.stdout.write('on')`
-      const node = spawn(process.execPath, ['--import', 'tsx', '--input-type=module', '-e', script], {
+      const node = spawn(process.execPath, ['--input-type=module', '-e', script], {
         stdio: ['ignore', 'pipe', 'inherit']
       })
       await once(node.stdout, 'data')
@@ -169,7 +169,7 @@ describe.runIf(isolations.length > 1)('a sandbox killed during setup', () => {
 describe.skipIf(process.platform !== 'linux')('a node without free descriptors', () => {
   it('survives EMFILE when spawning a sandbox or price script', async () => {
     const fixture = fileURLToPath(new URL('./fixtures/without-descriptors.ts', import.meta.url))
-    const node = spawn('sh', ['-c', 'ulimit -n 100; exec "$0" --import tsx "$1"', process.execPath, fixture], {
+    const node = spawn('sh', ['-c', 'ulimit -n 100; exec "$0" "$1"', process.execPath, fixture], {
       stdio: ['ignore', 'inherit', 'inherit', 'ipc']
     })
     const answer = new Promise(resolve => node.once('message', resolve))

@@ -193,7 +193,7 @@ const { Buffer, process } = globalThis
 lockDown()
 writeSync(1, JSON.stringify([Object.values(fs).filter(value => typeof value === 'function'), Object.isFrozen(Buffer.prototype)]))
 process.reallyExit(0)`
-  const child = spawn(process.execPath, ['--import', 'tsx', '--input-type=module', '-e', script])
+  const child = spawn(process.execPath, ['--input-type=module', '-e', script])
   expect(await text(child.stdout)).toBe('[[],true]')
 })
 

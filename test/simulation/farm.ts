@@ -25,7 +25,7 @@ export async function runInProcessPool<T extends Serializable, R>(
     Array.from({ length: processes }, async () => {
       let item = take()
       if (item === undefined) return
-      const child = fork(fileURLToPath(program), { execArgv: ['--import', 'tsx'], serialization: 'advanced' })
+      const child = fork(fileURLToPath(program), { execArgv: [], serialization: 'advanced' })
       const ended = once(child, 'exit')
       const died = ended.then(([code, signal]) => {
         throw new Error(`the process with ${JSON.stringify(item)} ended with ${String(signal ?? code)}`)

@@ -9,7 +9,7 @@ const PROGRAM = fileURLToPath(new URL('support/short-of-files.ts', import.meta.u
 it.each(['store', 'mirror', 'blobs', 'compacted database'])(
   'writes to the %s wait out file descriptor exhaustion, log it and lose nothing',
   async what => {
-    const line = 'ulimit -n 256; exec "$0" --import tsx "$@"'
+    const line = 'ulimit -n 256; exec "$0" "$@"'
     const { stdout } = await promisify(execFile)('sh', ['-c', line, process.execPath, PROGRAM, what, await folder({})])
     expect(stdout).toMatch(/no more files can be opened.*wait[^]*go on[^]*\nlost: 0\n$/)
   }

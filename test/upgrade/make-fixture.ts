@@ -1,6 +1,6 @@
 // Has a release write data directories and exports, and packs them as fixtures/COMMIT.tar.br. Run it once per release:
 //
-//     npx tsx test/upgrade/make-fixture.ts COMMIT [BUILT_CHECKOUT]
+//     node test/upgrade/make-fixture.ts COMMIT [BUILT_CHECKOUT]
 import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'

@@ -9,7 +9,7 @@ import { deadline, Watchdog } from '../../src/util/deadline.ts'
 describe('a deadline', () => {
   it('survives garbage collection with only a listener attached', async () => {
     const program = fileURLToPath(new URL('deadline-collected.ts', import.meta.url))
-    const { stdout } = await promisify(execFile)(process.execPath, ['--expose-gc', '--import', 'tsx', program])
+    const { stdout } = await promisify(execFile)(process.execPath, ['--expose-gc', program])
     expect(stdout).toBe('aborted')
   })
 

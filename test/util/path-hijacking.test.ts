@@ -14,7 +14,7 @@ test.runIf(process.platform === 'linux')('runs no program from the working direc
   const script = `
     await (await import('${resolve('src/runtime/sandbox/isolation.ts')}')).detectIsolation()
     await (await import('${resolve('src/fs/remove-tree.ts')}')).removeTree('${doomed}')`
-  const args = ['--import', resolve('node_modules/tsx/dist/loader.mjs'), '--input-type=module', '-e', script]
+  const args = ['--input-type=module', '-e', script]
   expect(spawnSync(process.execPath, args, { cwd, env: {} }).status).toBe(0)
   expect(readdirSync(ran)).toEqual([])
 })

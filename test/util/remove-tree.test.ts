@@ -28,7 +28,7 @@ it.runIf(process.platform === 'linux')(
     fs.writeFileSync('file', '')
     fs.chmodSync('.', 0o500)
     await removeTree('${dir}/app')`
-    execFileSync(process.execPath, ['--import', 'tsx', '--input-type=module', '-e', script])
+    execFileSync(process.execPath, ['--input-type=module', '-e', script])
     expect(await readdir(dir)).toEqual([])
   }
 )

@@ -101,9 +101,11 @@ def cache_dir() -> Path:
 
 
 def _user_dir(variable: str, linux: str, macos: str) -> Path:
-    is_macos = sys.platform == "darwin"
-    parent = Path.home() / "Library" / macos if is_macos else os.environ.get(variable) or Path.home() / linux
-    return Path(parent, "nightshift")
+    if sys.platform == "darwin":
+        return Path.home() / "Library" / macos / "nightshift"
+    # The XDG specification has relative paths ignored.
+    chosen = Path(os.environ.get(variable, ""))
+    return (chosen if chosen.is_absolute() else Path.home() / linux) / "nightshift"
 
 
 def _coordinator_dirs() -> tuple[Path, Path]:

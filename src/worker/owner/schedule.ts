@@ -1,5 +1,5 @@
-import { DateTime } from 'luxon'
 import { type OwnerRules, WEEKDAYS } from '../../model/owner-rules.ts'
+import { orUndefined } from '../../util/fallible.ts'
 
 interface ScheduleState {
   readonly open: boolean
@@ -28,11 +28,12 @@ interface Span {
 
 /** Open intervals, sorted and merged. */
 function spansAround({ timeZone, hours }: NonNullable<OwnerRules['schedule']>, now: number): Span[] {
-  const today = DateTime.fromMillis(now, { zone: timeZone }).startOf('day')
+  const zone = timeZone === 'local' ? Temporal.Now.timeZoneId() : timeZone
+  const today = Temporal.Instant.fromEpochMilliseconds(Math.floor(now)).toZonedDateTimeISO(zone).toPlainDate()
   const spans = DAYS.flatMap(offset => {
-    const day = today.plus({ days: offset })
-    const name = WEEKDAYS[day.weekday - 1] as (typeof WEEKDAYS)[number]
-    return (hours[name] ?? []).map(text => spanOf(day, text)).filter(({ from, to }) => from < to)
+    const day = today.add({ days: offset })
+    const name = WEEKDAYS[day.dayOfWeek - 1] as (typeof WEEKDAYS)[number]
+    return (hours[name] ?? []).map(text => spanOf(day, text, zone)).filter(({ from, to }) => from < to)
   }).sort((a, b) => a.from - b.from)
   const joined: Span[] = []
   for (const span of spans) {
@@ -44,13 +45,18 @@ function spansAround({ timeZone, hours }: NonNullable<OwnerRules['schedule']>, n
   return joined
 }
 
-function spanOf(day: DateTime, text: string): Span {
+function spanOf(day: Temporal.PlainDate, text: string, zone: string): Span {
   const [from = '', to = ''] = text.split('-')
   // compare the text, not the instants: a DST gap can move the start past the end
-  return { from: at(day, from), to: at(to > from ? day : day.plus({ days: 1 }), to) }
+  return { from: at(day, from, zone), to: at(to > from ? day : day.add({ days: 1 }), to, zone) }
 }
 
-function at(day: DateTime, clock: string): number {
-  const [hour = 0, minute = 0] = clock.split(':').map(Number)
-  return (hour === 24 ? day.plus({ days: 1 }).startOf('day') : day.set({ hour, minute })).toMillis()
+/** `clock` can be 24:00. */
+function at(day: Temporal.PlainDate, clock: string, zone: string): number {
+  const [hours = 0, minutes = 0] = clock.split(':').map(Number)
+  return day.toPlainDateTime().add({ hours, minutes }).toZonedDateTime(zone).epochMilliseconds
+}
+
+export function isTimeZone(name: string): boolean {
+  return orUndefined(() => new Intl.DateTimeFormat('en', { timeZone: name })) !== undefined
 }

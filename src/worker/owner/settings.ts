@@ -1,4 +1,3 @@
-import { IANAZone } from 'luxon'
 import { schemaCheck } from '../../data/blocks/json-file.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import {
@@ -11,6 +10,7 @@ import {
   PROFILE_RULES
 } from '../../model/owner-rules.ts'
 import { describeErrors, wrongField } from '../../util/schema-errors.ts'
+import { isTimeZone } from './schedule.ts'
 
 const DEFAULT_PROFILE: OwnerProfile = 'desktop'
 
@@ -74,7 +74,7 @@ function checkContradictions(rules: OwnerRules, written: OwnerSettings): void {
     throwConflict(`price.${clash.one}`, prices[clash.one], `price.${clash.other}`, prices[clash.other], clash.why)
   if (rules.schedule !== null) {
     const { timeZone, hours } = rules.schedule
-    if (timeZone !== 'local' && !IANAZone.isValidZone(timeZone))
+    if (timeZone !== 'local' && !isTimeZone(timeZone))
       throw configError(
         `the setting "schedule.timeZone" names no time zone: ${timeZone}`,
         'write an IANA name like "Europe/Vienna", or "local"'

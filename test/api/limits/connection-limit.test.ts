@@ -75,7 +75,7 @@ it.runIf(process.platform === 'linux')(
       const sockets = Array.from({ length: 600 }, () => new Socket())
       for (const socket of sockets) server.emit('connection', socket)
       process.stdout.write(String(sockets.filter(socket => !socket.destroyed).length))`
-    const line = 'ulimit -n 1024; exec "$0" --import tsx --input-type=module -e "$1"'
+    const line = 'ulimit -n 1024; exec "$0" --input-type=module -e "$1"'
     expect(execFileSync('sh', ['-c', line, process.execPath, program], { encoding: 'utf8' })).toBe('128')
   }
 )

@@ -40,7 +40,7 @@ it.runIf(process.platform === 'linux')('refuses outbound connections when file d
       const short = await ask()
       taken.forEach(file => closeSync(file))
       process.stdout.write(JSON.stringify([short, await ask()]))`
-  const line = 'ulimit -n 1024; exec "$0" --import tsx --input-type=module -e "$1"'
+  const line = 'ulimit -n 1024; exec "$0" --input-type=module -e "$1"'
   const said = execFileSync('sh', ['-c', line, process.execPath, program], { encoding: 'utf8' })
   expect(JSON.parse(said)).toEqual([Array(3).fill('too many'), Array(3).fill('ECONNREFUSED')])
 })

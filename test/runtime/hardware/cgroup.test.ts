@@ -102,8 +102,6 @@ describe('a CPU-restricted process', () => {
     const [program = '', ...args] = [
       ...command,
       process.execPath,
-      '--import',
-      'tsx',
       '-e',
       `import(${JSON.stringify(HARDWARE)}).then(async ` +
         `({ readHardware }) => { process.stdout.write(JSON.stringify(await readHardware('.'))) })`

@@ -74,7 +74,7 @@ process.stdin.resume().on('end', () => group.remove())`
 it.runIf(groups !== undefined && mayMount())('keeps the cgroups of a node in another PID namespace', async () => {
   const ours = await groups?.make(LIMITS)
   onTestFinished(async () => await ours?.remove())
-  const program = [process.execPath, '--import', 'tsx', '--input-type=module', '--eval', OTHER_NODE]
+  const program = [process.execPath, '--input-type=module', '--eval', OTHER_NODE]
   const other = spawn('unshare', ['--pid', '--mount-proc', '--kill-child', ...program])
   const closed = once(other, 'close')
   onTestFinished(async () => {

@@ -15,6 +15,6 @@ it.runIf(process.platform === 'linux')('kills a sandbox even when out of file de
     // Node may not have heard of the end yet, so the system is asked
     writeSync(1, isAlive(mark) ? 'runs' : 'ended')
     process.exit()`
-  const node = [process.execPath, '--import', 'tsx', '--input-type=module', '-e', script]
+  const node = [process.execPath, '--input-type=module', '-e', script]
   expect(execFileSync('sh', ['-c', 'ulimit -n 100; exec "$@"', 'sh', ...node], { encoding: 'utf8' })).toBe('ended')
 })

@@ -13,7 +13,7 @@ function isolationWith(dir: string, defines: readonly string[] = []): string {
     process.execPath = ${JSON.stringify(join(dir, 'node'))}
     Object.defineProperty(process, 'config', { value: { target_defaults: ${JSON.stringify({ defines })} } })
     process.stdout.write(await detectIsolation())`
-  return execFileSync(process.execPath, ['--import', 'tsx', '--input-type=module', '-e', script], { encoding: 'utf8' })
+  return execFileSync(process.execPath, ['--input-type=module', '-e', script], { encoding: 'utf8' })
 }
 
 describe.runIf(canRun)('the sandbox supports a Node build', () => {

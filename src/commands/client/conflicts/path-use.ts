@@ -13,7 +13,7 @@ const OPEN_BRACKET = /^\[[^\]\n]*(\n|$)/
 /** The use of a file that the line only redirects to, and that the command's scripts and functions do not mention. */
 export function redirectedUse(list: TaskList, code: CommandCode, task: PlannedTask, path: string): PathUse | undefined {
   if (!task.named.some(named => named.path === path && (named.isAppendedTo || named.isTruncated))) return undefined
-  const name = basename(path).replaceAll(/[\\^$.*+?()[\]{}|]/g, '\\$&')
+  const name = RegExp.escape(basename(path))
   const mention = new RegExp(`(?<![\\w.-])${name}(?![\\w.-])`)
   const words = pathWords(task.command.words, list.env).filter(({ text }) => mention.test(text))
   // An inline script is listed both whole and word by word.

@@ -1,7 +1,7 @@
 import { errorMessage, NightshiftError } from '../../../model/errors.ts'
 import { findColumn } from '../input/fields.ts'
 import { jsonAt, jsonFields, jsonText } from '../values/json.ts'
-import { compileFormat, EPOCH, escapeRegExp, LOG_FORMATS } from '../values/time-formats.ts'
+import { compileFormat, EPOCH, LOG_FORMATS } from '../values/time-formats.ts'
 import { clockOf, hasYear, isPossible, type TimeFields, timeScanner } from '../values/times.ts'
 
 // Detects from a sample where the lines of a log have their time, and how it is written.
@@ -169,7 +169,7 @@ function anchorsOf(prefix: string): readonly string[] {
   if (label === undefined) return [byWord]
   // an address list or a thread name with spaces can shift the words at any line, also beyond the sample
   const isKey = /^\w/.test(label)
-  const byLabel = raw`^${indent}(?=\S).*?${isKey ? '(?<![A-Za-z_])' : ''}${escapeRegExp(label)}`
+  const byLabel = raw`^${indent}(?=\S).*?${isKey ? '(?<![A-Za-z_])' : ''}${RegExp.escape(label)}`
   return [...(isKey ? [] : [`(?:${byWord}|${byLabel})`]), byLabel, byWord]
 }
 

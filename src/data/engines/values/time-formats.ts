@@ -89,8 +89,6 @@ const DIRECTIVES: Readonly<Record<string, string>> = {
   '%': '%'
 }
 
-export const escapeRegExp = (text: string): string => text.replaceAll(/[\\^$.*+?()[\]{}|]/g, '\\$&')
-
 /**
  * Translates a strptime format. A clock, fraction or zone that follows it in the data is read too, not ignored.
  * @throws NS_E_PARAMS_INVALID
@@ -102,7 +100,7 @@ export function compileFormat(format: string): string {
     })
   const expanded = format.replace('%F', '%Y-%m-%d').replace('%T', '%H:%M:%S').replace('%s.%f', '%s')
   const source = expanded.replaceAll(/%-?(.?)| +|[^% ]+/g, (text, letter?: string) => {
-    if (letter === undefined) return text.startsWith(' ') ? raw`\s{1,9}` : escapeRegExp(text)
+    if (letter === undefined) return text.startsWith(' ') ? raw`\s{1,9}` : RegExp.escape(text)
     const pattern = DIRECTIVES[letter]
     if (pattern === undefined) throw invalid(`has the unknown directive ${text}`)
     return pattern

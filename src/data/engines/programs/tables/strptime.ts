@@ -1,4 +1,4 @@
-import { escapeRegExp, MONTHS } from '../../values/time-formats.ts'
+import { MONTHS } from '../../values/time-formats.ts'
 import { sqlMatches, sqlText } from './sql.ts'
 
 const DIGITS = '[0-9]{1,2}'
@@ -16,7 +16,10 @@ export function sqlStrptime(text: string, given: string): string | undefined {
   const fields = letters.join('').replace('y', 'Y').replace(/[bB]/, 'm')
   // each field once, and a 12-hour clock with its AM or PM
   if (format !== format.trim() || !/^(H?M?S?Yd?f?m|IM?S?Yd?f?mp)$/.test([...fields].sort().join(''))) return undefined
-  const pattern = escapeRegExp(format).replaceAll(/%(.)/g, (_, letter: string) => `(?:${DIRECTIVES[letter]})`)
+  // DuckDB's dialect has no \u escapes, so only ASCII is escaped
+  const pattern = format.replaceAll(/%(.)|[ -~]/g, (char, letter?: string) =>
+    letter === undefined ? RegExp.escape(char) : `(?:${DIRECTIVES[letter]})`
+  )
   // without separators, DuckDB divides unpadded digits differently
   const guard = /%.%|\d/.test(format) ? pattern.replaceAll(DIGITS, '[0-9]{2}') : pattern
   const parsed = `try_strptime(${text}, ${sqlText(format)})`

@@ -1,0 +1,2 @@
+// Generated from blob.proto by "npm run proto".
+export * from './generated/blob.js'

@@ -1,0 +1,2 @@
+// Generated from control.proto by "npm run proto".
+export * from './generated/control.js'
