@@ -17,4 +17,25 @@ interface ScriptChange {
   readonly prints?: readonly (readonly [string, string])[]
 }
 
-export const DIFFERENCES: readonly Difference[] = []
+export const DIFFERENCES: readonly Difference[] = [
+  {
+    changelog: 'take `maxOutsideRuns` and `resourceLimits` inside `spec`',
+    surface: /^coordinator POST \/v1\/computing\/commands.*(body\.(maxOutsideRuns|resourceLimits)|rerun\.replaces\?)/
+  },
+  {
+    changelog: 'The bank and netting are gone',
+    surface:
+      /DOUBLE_USE|\.belongsTo|wallet peers: \.(accused|doubleUses|nettings|workers\[\]\.(netted|open|redeemed)):|\.coordinators\[\]\.(netted:|receipt\.)/
+  },
+  {
+    changelog: 'The routes directly below `/v1` are gone',
+    surface: /^worker \w+ \/v1\/(auctions|peers|reachability|status|wallet\/peers)$|wallet\/transactions: \.entries/
+  },
+  {
+    changelog: 'JSON fields have one name',
+    surface:
+      /\.(trustedRuns|backtracked|accountsRoot|books|doubts|conduct|equivocated)\b|\.coordinators\[\]\.refusal|explain JOB: \.account\.|describe WORKER: \.node\.|status --data coordinator: \.state:/
+  },
+  { changelog: '`image import` checks for `--name` at once', surface: /^nightshift image import: --name\?$/ },
+  { changelog: 'no `apiHost` and no quarantine', surface: /QUARANTINED$|^startCoordinator: \(2\)/ }
+]
