@@ -1,6 +1,6 @@
 /** Which workers a coordinator gives work to: those that it was told to let in, or any that reaches it. */
-export const ADMISSIONS = ['invited', 'anyone'] as const
-export type Admission = (typeof ADMISSIONS)[number]
+export const ADMITTED_WORKERS = ['invited', 'anyone'] as const
+export type AdmittedWorkers = (typeof ADMITTED_WORKERS)[number]
 
 /** An invitation that is not revoked. */
 export interface OpenInvitation {

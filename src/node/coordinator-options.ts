@@ -5,7 +5,7 @@ import type { OwnCluster } from './own-cluster.ts'
 import type { WebHandler } from '../network/web/web-handler.ts'
 import type { Finding } from '../model/findings.ts'
 import type { openTransport } from '../network/transport.ts'
-import type { Admission } from '../model/admission.ts'
+import type { AdmittedWorkers } from '../model/admission.ts'
 
 export interface CoordinatorOptions extends CommonNodeOptions {
   /** the user's initial ByteChips, issued once per data directory; default 1000 */
@@ -15,7 +15,7 @@ export interface CoordinatorOptions extends CommonNodeOptions {
   /** peers whose results are accepted without verification */
   readonly trusted: readonly string[]
   /** which workers get work; default `invited` */
-  readonly admit?: Admission | undefined
+  readonly admit?: AdmittedWorkers | undefined
   /** workers that need no invitation; not persisted */
   readonly admitted?: readonly string[] | undefined
   /** additional own workers; not persisted */

@@ -10,7 +10,9 @@ const current = storedFields()
 const pathOf = (line: string): string => line.slice(0, line.indexOf(' '))
 
 it('keeps every released field and enum value', () => {
-  expect(released.filter(line => !current.includes(line))).toEqual([])
+  // a field that has become optional still reads every earlier record
+  const isKept = (line: string): boolean => current.includes(line) || current.includes(line.replace(' ', '? '))
+  expect(released.filter(line => !isKept(line))).toEqual([])
 })
 
 it('adds no required field to a released record', () => {

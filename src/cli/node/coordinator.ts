@@ -19,7 +19,7 @@ import { CertificateFiles } from '../../api/certificate-files.ts'
 import { rotateLog } from '../../node/log-rotation.ts'
 import { type LabOptions, readLabOptions } from './lab-options.ts'
 import { pick } from '../../util/pick.ts'
-import { ADMISSIONS } from '../../model/admission.ts'
+import { ADMITTED_WORKERS } from '../../model/admission.ts'
 
 const KEEP_JOBS_DAYS = 30
 
@@ -39,7 +39,9 @@ export function define(command: Command, run: Run): void {
     .option('--opening-balance <byc>', 'initial ByteChip balance, at the first start only; default 1000')
     .option('--auto-topup', 'issue ByteChips as your own jobs need them, without a default budget')
     .addOption(
-      new Option('--admit <who>', 'which workers get work, and so can read it; default invited').choices(ADMISSIONS)
+      new Option('--admit <who>', 'which workers get work, and so can read it; default invited').choices(
+        ADMITTED_WORKERS
+      )
     )
     .option('--trust <peer-id>', 'trusted worker, whose results need no replication; repeatable', repeatable)
     .option('--own <peer-id>', 'own worker, trusted and unbilled; repeatable', repeatable)

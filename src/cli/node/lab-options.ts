@@ -11,7 +11,7 @@ import { readMembership } from '../../node/membership-file.ts'
 import { integerInRange, numberIn } from '../options.ts'
 import { say } from '../output.ts'
 import { proxyIp, remoteApiOf } from './remote-api.ts'
-import { type Admission, ADMISSIONS } from '../../model/admission.ts'
+import { type AdmittedWorkers, ADMITTED_WORKERS } from '../../model/admission.ts'
 import { Choice } from '../../model/files.ts'
 
 const FILE = 'options.json'
@@ -19,7 +19,7 @@ const NONE = 'none'
 
 const Remembered = Type.Partial(
   Type.Object({
-    admit: Choice(ADMISSIONS),
+    admit: Choice(ADMITTED_WORKERS),
     allowInnerSources: Type.Boolean(),
     autoTopup: Type.Boolean(),
     keepJobs: Type.Number(),
@@ -34,7 +34,7 @@ export type LabOptions = Static<typeof Remembered>
 const NAMES = Object.keys(Remembered.properties) as (keyof LabOptions)[]
 
 const VALUES: readonly (readonly [flags: string, description: string, parse: (text: string) => unknown])[] = [
-  ['--admit <who>', 'anyone: also give work to workers without an invitation', parseAdmission],
+  ['--admit <who>', 'anyone: also give work to workers without an invitation', parseAdmitted],
   ['--keep-jobs <days>', 'retention of finished jobs; 0 keeps them forever', numberIn(0, 36_500)],
   ['--keep-results <gib>', 'space for the results that --reuse needs', numberIn(0, 1e6)],
   ['--metrics-port <port>', 'serve Prometheus metrics on loopback', integerInRange(1, 65_535)],
@@ -47,9 +47,9 @@ const SWITCHES = {
   'auto-topup': 'issue ByteChips as your own jobs need them, without a default budget'
 }
 
-function parseAdmission(text: string): Admission {
-  const admission = ADMISSIONS.find(name => name === text)
-  if (admission === undefined) throw new InvalidArgumentError(`It must be ${ADMISSIONS.join(' or ')}.`)
+function parseAdmitted(text: string): AdmittedWorkers {
+  const admission = ADMITTED_WORKERS.find(name => name === text)
+  if (admission === undefined) throw new InvalidArgumentError(`It must be ${ADMITTED_WORKERS.join(' or ')}.`)
   return admission
 }
 

@@ -11,11 +11,11 @@ import { quoted } from '../../util/shell-line.ts'
 
 /** This machine's default coordinator, that of `cluster up`, or that of `login`. python/ reads these names too. */
 const CHOICES = ['own', 'cluster', 'login'] as const
-export type Choice = (typeof CHOICES)[number]
+export type ChosenCoordinator = (typeof CHOICES)[number]
 
 const choiceFile = (): string => join(machineRoot(), 'chosen-coordinator')
 
-export async function chooseCoordinator(choice: Choice): Promise<void> {
+export async function chooseCoordinator(choice: ChosenCoordinator): Promise<void> {
   // a machine without nodes has only its login
   if (choice === 'login' && !existsSync(machineRoot())) return
   await ensurePrivateDirectory(machineRoot())
@@ -23,7 +23,7 @@ export async function chooseCoordinator(choice: Choice): Promise<void> {
 }
 
 /** Undefined if the user has made none. A test cluster that was deleted leaves this machine's own coordinator. */
-export async function readChoice(): Promise<Choice | undefined> {
+export async function readChoice(): Promise<ChosenCoordinator | undefined> {
   const text = await readStateFile(choiceFile()).catch(ignoreCodes('ENOENT', 'ENOTDIR'))
   const choice = CHOICES.find(name => name === text)
   return choice === 'cluster' && !existsSync(clusterCoordinatorDir()) ? 'own' : choice

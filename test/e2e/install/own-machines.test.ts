@@ -110,12 +110,12 @@ it.skipIf(process.platform !== 'linux')(
 )
 
 it.skipIf(process.platform !== 'linux')(
-  '"up" warns that a pre-existing coordinator stays open to untrusted peers',
+  '"up" warns that a pre-existing coordinator stays open to its volunteers',
   async () => {
     const used = await machine('used', 3)
     await mkdir(join(used.data, 'coordinator'), { recursive: true, mode: 0o700 })
     await loadIdentity(join(used.data, 'coordinator'))
-    expect(await used.run('up')).toContain('open to untrusted workers')
+    expect(await used.run('up')).toContain('open to its volunteers')
     await used.run('down')
   }
 )
