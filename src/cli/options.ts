@@ -66,3 +66,8 @@ export function parseDurationOption(text: string): number {
 export function repeatable(value: string, before: readonly string[] | undefined): readonly string[] {
   return [...(before ?? []), value]
 }
+
+/** For a command that saves a result in a directory. */
+export function overwriteOption(): Option {
+  return new Option('--overwrite', "let the output replace another job's output, and files of the same name")
+}

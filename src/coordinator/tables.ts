@@ -67,6 +67,8 @@ export interface DestinationObject {
   readonly isInput?: true
   /** of the output */
   readonly sha256?: string
+  /** of what an earlier delivery of the job wrote there, which stays until the output is written */
+  readonly earlierSha256?: string
   /** another object had this name */
   readonly isReplaced?: true
 }

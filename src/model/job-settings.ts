@@ -192,9 +192,15 @@ export const JOB_SETTINGS = {
     },
     traits: ['templated', 'inheritable']
   },
+  /** The coordinator applies it to a bucket. For a directory, only the option of the command that downloads counts. */
+  overwrite: {
+    schema: Type.Optional(Type.Boolean()),
+    flag: { usage: '--overwrite', help: "let the output replace another job's output, and files of the same name" },
+    traits: ['changeable']
+  },
   overwriteInput: {
     schema: Type.Optional(Type.Boolean()),
-    flag: { usage: '--overwrite-input', help: 'let results replace input objects of the same name in a bucket' },
+    flag: { usage: '--overwrite-input', help: 'let results replace only input objects of the same name in a bucket' },
     traits: ['changeable']
   },
   seed: {

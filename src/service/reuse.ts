@@ -39,7 +39,12 @@ export function withReusedJob(jobs: JobAccess, list: JobList, user: User, wanted
   const partitionerParams = { ...spec.params.partitioner }
   // this parameter describes the earlier input
   if (hasInput && partitioner === 'code') delete partitionerParams['tree']
-  const { direct, overwriteInput: _, ...settings } = specWithSettings(spec, wanted.config ?? {}).config
+  const {
+    direct,
+    overwrite: _all,
+    overwriteInput: _input,
+    ...settings
+  } = specWithSettings(spec, wanted.config ?? {}).config
   const request = withDefaults(wanted, {
     name: spec.name,
     description: spec.description,

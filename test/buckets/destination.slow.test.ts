@@ -67,12 +67,18 @@ describe.runIf(canRun('minio'))("a job's destination", () => {
     expect(await rig.objects('beside')).toEqual({ ...before, 'out.bin': inverted(content) })
   })
 
-  it('leaves the destination out of the input, and names what a second run replaces and leaves', async () => {
+  it('leaves the destination out of the input, and refuses a second job unless it may overwrite', async () => {
     const [a, b, c] = [randomBytes(10), randomBytes(10), randomBytes(10)]
     await put('around', { a, b, c })
     expect((await run('around', 'around/out')).warnings).toEqual([])
     await rig.rclone('deletefile', 's3:data/around/a')
-    const job = await run('around', 'around/out')
+    const refusal = { code: 'NS_E_OUTPUT_UNWRITABLE', remedy: expect.stringContaining('--overwrite') as string }
+    expect(await plan('around', 'around/out')).toMatchObject({ placed: false, refusal })
+    for (const flag of PATHS)
+      expect(await run('around', 'around/out', flag)).toMatchObject({ error: refusal, executions: 0 })
+    const first = { 'out_0.bin': inverted(a), 'out_1.bin': inverted(b), 'out_2.bin': inverted(c) }
+    expect(await rig.objects('around/out')).toEqual(first)
+    const job = await run('around', 'around/out', '--overwrite')
     expect(job).toMatchObject({ state: 'COMPLETED', chunks: { total: 2 } })
     expect(job.warnings).toEqual([
       expect.stringContaining('3 objects'),
@@ -81,6 +87,39 @@ describe.runIf(canRun('minio'))("a job's destination", () => {
     ])
     const outputs = { 'out_0.bin': inverted(b), 'out_1.bin': inverted(c), 'out_2.bin': inverted(c) }
     expect(await rig.objects('around/out')).toEqual(outputs)
+  })
+
+  it.each(PATHS)("keeps the user's object of a result's name, and the results for a retry (%s)", async flag => {
+    const [dir, content] = [`taken${flag}`, randomBytes(MIB + 1)]
+    await put(dir, { content })
+    const before = await put(`${dir}-out`, { 'out.bin': randomBytes(3), 'notes.txt': randomBytes(3) })
+    const { id, error } = await run(dir, `${dir}-out`, flag)
+    expect(error).toMatchObject({ code: 'NS_E_OUTPUT_UNWRITABLE', remedy: expect.stringContaining('--overwrite"') })
+    expect(await rig.objects(`${dir}-out`)).toMatchObject(before)
+    await rig.cli('job', 'retry', id, '--overwrite', '--detach')
+    expect(await rig.ended(id)).toMatchObject({ state: 'COMPLETED' })
+    expect(await rig.objects(`${dir}-out`)).toEqual({ ...before, 'out.bin': inverted(content) })
+  })
+
+  it.each([false, true])(
+    'delivers again after a retry, unless the user has changed an object (%s)',
+    async isChanged => {
+      const dir = `again-${isChanged}`
+      await put(dir, { a: randomBytes(3), b: randomBytes(3), zero: Buffer.from('FAIL') })
+      const { id } = await run(dir, `${dir}-out`, '--allow-partial')
+      const users = isChanged ? await put(`${dir}-out`, { 'out_0.bin': randomBytes(5) }) : {}
+      await writeInverterApp(rig.path('fixed'), 'none')
+      await rig.cli('job', 'retry', id, '--app', rig.path('fixed'), '--detach')
+      expect((await rig.ended(id)).error?.code).toBe(isChanged ? 'NS_E_OUTPUT_UNWRITABLE' : undefined)
+      expect(await rig.objects(`${dir}-out`)).toMatchObject(users)
+    }
+  )
+
+  it('needs --overwrite where it may not list', async () => {
+    await put('blind', { a: randomBytes(3) })
+    rig.proxy.intercept = ({ url }) => (url.includes('prefix=blind-out') ? [403, 'AccessDenied'] : undefined)
+    expect(await run('blind', 'blind-out')).toMatchObject({ error: { code: 'NS_E_OUTPUT_UNWRITABLE' }, executions: 0 })
+    expect(await run('blind', 'blind-out', '--overwrite')).toMatchObject({ state: 'COMPLETED' })
   })
 
   it.each([
@@ -121,12 +160,12 @@ describe.runIf(canRun('minio'))("a job's destination", () => {
     return (await rig.api.call('POST', '/v1/computing/jobs/plan', { ...body, partitioner })) as JobPlan
   }
 
-  it('names in a plan what the destination holds', async () => {
+  it('says in a plan what the input leaves out', async () => {
     await put('planned', { 'a.txt': Buffer.from('1\n2\n3\n'), 'out/old.bin': randomBytes(3) })
     expect(await plan('planned', 'planned/out')).toMatchObject({
       placed: true,
       chunks: { count: 1, exact: true },
-      warnings: [expect.stringContaining('leaves out 1 object'), expect.stringContaining('(old.bin)')]
+      warnings: [expect.stringContaining('leaves out 1 object')]
     })
     expect(await plan('planned', 'elsewhere', 'lines')).toMatchObject({ placed: true, chunks: { exact: false } })
   })
@@ -205,13 +244,13 @@ describe.runIf(canRun('minio'))("a job's destination", () => {
   it('names results in a local directory too, which is no part of the input either', async () => {
     const [oslo, bergen] = [randomBytes(3), randomBytes(3)]
     await put('here', { '2026/oslo.wav': oslo, 'bergen.wav': bergen })
-    const places = ['--input', rig.path('here'), '--out', rig.path('here/out'), '--name-by-input']
+    const places = ['--input', rig.path('here'), '--out', rig.path('here/out'), '--name-by-input', '--overwrite']
     for (const _ of ['first', 'second']) {
       const ran = await rig.cli('job', 'run', '--app', rig.path('inverter'), ...places, '--output', 'json')
       const { id, chunks } = JSON.parse(ran) as JobView
       expect(chunks.total).toBe(2)
       expect(await rig.api.call('GET', `/v1/computing/jobs/${id}/chunks/1`)).toMatchObject({ inputPath: 'bergen.wav' })
-      await rig.cli('job', 'get', id, '--out', rig.path('got'))
+      await rig.cli('job', 'get', id, '--out', rig.path('got'), '--overwrite')
       await rig.cli('receipt', 'verify', rig.path('got/receipt.json'), '--outputs', rig.path('got/outputs'))
     }
     expect(await rig.files('here/out')).toEqual({ 'oslo.bin': inverted(oslo), 'bergen.bin': inverted(bergen) })

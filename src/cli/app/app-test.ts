@@ -20,6 +20,7 @@ import { readBlockDir } from '../../sdk/jobs/block-name.ts'
 export interface TestCommand extends TestSource {
   readonly param?: readonly string[]
   readonly out?: string
+  readonly overwrite?: boolean
   readonly allowWasm?: boolean
   readonly allowProcessIsolation?: boolean
   /** seconds */
@@ -70,6 +71,7 @@ async function testOn(
         input: given.input,
         chunk: given.chunk,
         out: command.out,
+        overwrite: command.overwrite,
         onLog: (stream, text) => {
           const target = stream === 'stderr' || command.output === 'json' ? process.stderr : process.stdout
           target.write(escapeControls(text))

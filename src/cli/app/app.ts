@@ -20,7 +20,8 @@ import {
   parseNonNegativeNumber,
   repeatable,
   type Run,
-  withCoordinator
+  withCoordinator,
+  overwriteOption
 } from '../options.ts'
 import { type CommandOptions, type OutCommand, printResult, printRows, say } from '../output.ts'
 import { pullBlock } from '../../sdk/pull-block.ts'
@@ -72,6 +73,7 @@ export function define(group: Command, run: Run): void {
     .option('--repeat <n>', 'run N times and check that the results agree', integerInRange(1, 100), 1)
     .option('--param <key=value>', 'a parameter, repeatable', repeatable)
     .option('--out <dir>', 'save the output to this directory')
+    .addOption(overwriteOption())
     .option('--allow-wasm', 'allow python-wasm for a block on a stock python image')
     .option(...ALLOW_PROCESS_ISOLATION)
     .option('--timeout <s>', 'timeout; default: 300, or the task timeout of the --chunk job', parseNonNegativeNumber)

@@ -5,7 +5,7 @@ import { errorView, NightshiftError } from '../../model/errors.ts'
 import { counted } from '../../model/labels.ts'
 import { WaitController } from '../wait-controller.ts'
 import { quoted } from '../../util/shell-line.ts'
-import { addCommand, type Run, withCoordinator } from '../options.ts'
+import { addCommand, type Run, withCoordinator, overwriteOption } from '../options.ts'
 import {
   colours,
   type Columns,
@@ -32,6 +32,7 @@ export function define(example: Command, run: Run): void {
   withCoordinator(addCommand(example, 'run <name>', 'install dependencies, run the example and check its result'))
     .option('--input <dir|file>', 'use your own input; skips the result check')
     .option('--out <dir>', 'output directory; default: example-NAME')
+    .addOption(overwriteOption())
     .addHelpText(
       'after',
       '\nFor an example with several cases, such as partitioning, NAME runs all of them, and NAME/CASE one.'
@@ -59,6 +60,7 @@ async function list(command: CommandOptions): Promise<void> {
 
 interface RunCommand extends OutCommand {
   readonly input?: string
+  readonly overwrite?: boolean
 }
 
 /** Exits with 0 only if the result passes its checks, or the run succeeded on user input. */

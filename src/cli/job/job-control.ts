@@ -4,6 +4,7 @@ import type { JobView } from '../../model/job.ts'
 import { counted } from '../../model/labels.ts'
 import { jobEnded } from '../../model/states.ts'
 import { findCoordinator } from '../../sdk/client/connect.ts'
+import { requireFreeDirectory } from '../../sdk/results/output-conflicts.ts'
 import { type CommandOptions, EXIT, printResult, say } from '../output.ts'
 import { TERMINAL } from '../terminal.ts'
 import { type SettingOptions, settingsIn } from './job-options.ts'
@@ -72,7 +73,7 @@ async function abortMapJob(local: JobDirectory, data: string | undefined): Promi
   return jobEnded(job.state) ? job : await (await findCoordinator(data)).jobs.abort(job.id)
 }
 
-export interface RetryCommand extends WaitCommand, SettingOptions, AppOptions {
+export interface RetryCommand extends Omit<WaitCommand, 'overwrite'>, SettingOptions, AppOptions {
   readonly assembler?: string
   readonly param?: readonly string[]
   readonly detach?: boolean
@@ -89,7 +90,8 @@ export async function retry(id: string, command: RetryCommand, env: NodeJS.Proce
       throw new NightshiftError('NS_E_USAGE', `job ${local.id} is a "map", which has no app or assembler to change`, {
         remedy: 'fix its script or input where they are, and retry without these options'
       })
-    if (Object.keys(settings).length > 0)
+    // for a map, --overwrite concerns only --out
+    if (Object.keys(settings).some(name => name !== 'overwrite'))
       throw new NightshiftError('NS_E_USAGE', `job ${local.id} is a "map", which keeps the options that it was given`, {
         remedy: 'run the "map" again with the new options and --resume-failed, which skips what has succeeded'
       })
@@ -97,6 +99,7 @@ export async function retry(id: string, command: RetryCommand, env: NodeJS.Proce
   }
   const params = param === undefined ? undefined : (await import('../../sdk/jobs/params.ts')).retryParams(param)
   const client = await findCoordinator(data)
+  if (command.out !== undefined) await requireFreeDirectory(command.out, (await client.jobs.get(id)).id, command)
   const fixedApp = await uploadedApp(client, id, command)
   const job = await client.jobs.retry(id, fixedApp, { assembler, params, ...settings })
   const { total, done } = job.chunks

@@ -8,7 +8,7 @@ import { EXIT, type OutCommand, printResult, say } from '../output.ts'
 import { formatBytes, formatTime } from '../../util/format.ts'
 import { TERMINAL } from '../terminal.ts'
 import { requireUnchanged, saveFiles } from '../../sdk/results/result-directory.ts'
-import { subdirectory, saveLogs, saveInput, defaultChunkDir, saveJob } from '../../sdk/results/job-files.ts'
+import { chunkOwner, subdirectory, saveLogs, saveInput, defaultChunkDir, saveJob } from '../../sdk/results/job-files.ts'
 import { rangesText } from '../../model/partial-result.ts'
 import { tuneHeapGrowth } from '../../util/v8-flags.ts'
 
@@ -16,6 +16,7 @@ interface GetCommand extends OutCommand {
   readonly chunk?: number
   readonly input?: boolean
   readonly partial?: boolean
+  readonly overwrite?: boolean
 }
 
 /** `nightshift job get`: the output, logs and receipt of a job, or one of its chunks. */
@@ -39,7 +40,7 @@ async function getPartial(client: Nightshift, name: string, command: GetCommand)
   const partial = await client.jobs.partial(id)
   const { chunks, missing, isAssembled, warnings } = partial
   const out = await subdirectory(command.out ?? `job-${id}`, 'partial')
-  const files = await saveFiles(TERMINAL, client, id, partial.files, out)
+  const files = await saveFiles(TERMINAL, client, id, partial.files, out, command)
   requireUnchanged(partial.files)
   for (const warning of warnings) say(`warning: ${warning}`)
   const unit = isCommandJob === true ? 'command' : 'chunk'
@@ -56,7 +57,7 @@ async function getPartial(client: Nightshift, name: string, command: GetCommand)
 async function getOutput(client: Nightshift, id: string, command: GetCommand): Promise<number> {
   const job = await client.jobs.get(id)
   tuneHeapGrowth()
-  const { out, outputs, logDir, files, receipt } = await saveJob(TERMINAL, client, job, command.out)
+  const { out, outputs, logDir, files, receipt } = await saveJob(TERMINAL, client, job, command)
   printResult(
     command.output,
     { id: job.id, state: job.state, out, files, receipt },
@@ -92,7 +93,8 @@ async function getChunkResult(client: Nightshift, chunk: ChunkView, command: Get
   const { jobId, chunk: index, state, result, error } = chunk
   const out = command.out ?? defaultChunkDir(chunk)
   const [results, logs] = [join(out, 'result'), join(out, 'logs.ndjson')]
-  if (result !== undefined) await saveFiles(TERMINAL, client, jobId, result, await subdirectory(out, 'result'))
+  if (result !== undefined)
+    await saveFiles(TERMINAL, client, chunkOwner(jobId, index), result, await subdirectory(out, 'result'), command)
   await saveLogs(client, `/v1/computing/jobs/${jobId}/logs?chunk=${index}`, logs)
   requireUnchanged(result ?? [])
   printResult(

@@ -17,7 +17,7 @@ import {
 import { TERMINAL } from '../terminal.ts'
 import { type JobTarget, prepareRun, withSubmittedJob } from '../../sdk/jobs/submit-job.ts'
 
-interface RunCommand extends JobOptions, JobTarget, WaitCommand {
+interface RunCommand extends JobOptions, JobTarget, Omit<WaitCommand, 'overwrite'> {
   readonly detach?: boolean
   readonly idOnly?: boolean
 }

@@ -8,6 +8,8 @@ import { WaitController } from '../wait-controller.ts'
 import { JobProgress } from './job-progress.ts'
 import { TERMINAL } from '../terminal.ts'
 import { saveResult } from '../../sdk/results/result-directory.ts'
+import { OutputConflict, requireFreeDirectory } from '../../sdk/results/output-conflicts.ts'
+import type { Nightshift } from '../../sdk/client/nightshift.ts'
 import { watchJob } from '../../sdk/client/follow.ts'
 import { type JobInProgress, placementError, withDebugRemedy } from '../../sdk/jobs/job-errors.ts'
 import { saveReceiptBeside } from '../../sdk/results/job-files.ts'
@@ -22,6 +24,8 @@ import { WarningFilter } from '../../sdk/client/warning-filter.ts'
 export interface WaitCommand extends OutCommand {
   /** address to which the coordinator copies the output */
   readonly sentTo?: string
+  readonly overwrite?: boolean | undefined
+  readonly resultOwner?: string | undefined
   /** overall timeout in seconds */
   readonly timeout?: number
   /** timeout in seconds while the job is stalled */
@@ -47,6 +51,7 @@ export async function waitForJob(
   try {
     const client = await findCoordinator(command.data)
     const job = await client.jobs.get(id)
+    if (command.out !== undefined) await requireFreeDirectory(command.out, job.id, command)
     const waiting = { job, connect: client.reconnect, command, leaving, isLocal: false }
     return await waitForResult({ ...waiting, attached: attach?.(waiting) })
   } finally {
@@ -101,7 +106,8 @@ async function follow(waiting: AwaitedJob): Promise<void> {
   for (const [label, text] of checkRows(verification, chunks.done)) say(`${label}: ${text}`)
 }
 
-async function deliver({ job, connect, command, leaving, isLocal }: AwaitedJob): Promise<number> {
+async function deliver(waiting: AwaitedJob): Promise<number> {
+  const { job, connect, command, leaving, isLocal } = waiting
   const { out, sentTo, output } = command
   if (out === undefined) {
     if (output === 'json') printReport(job, sentTo)
@@ -112,7 +118,10 @@ async function deliver({ job, connect, command, leaving, isLocal }: AwaitedJob):
   }
   const client = await connect()
   tuneHeapGrowth()
-  const files = await saveResult(TERMINAL, client, job.id, out, leaving.signal)
+  const options = { signal: leaving.signal, overwrite: command.overwrite, owner: command.resultOwner }
+  const files = await saveResult(TERMINAL, client, job.id, out, options).catch(async (error: unknown) => {
+    throw error instanceof OutputConflict ? await withRescuedResult(error, client, waiting) : error
+  })
   if (command.isStep === true) return EXIT.done
   // Only a temporary cluster's receipt must be saved now; others can be fetched later.
   const receipt = isLocal ? await saveReceiptBeside(TERMINAL, client, job.id, out, leaving.signal) : undefined
@@ -125,6 +134,20 @@ async function deliver({ job, connect, command, leaving, isLocal }: AwaitedJob):
   return EXIT.done
 }
 
+/** Says how to get a result that its directory has refused. That of a temporary cluster is saved elsewhere. */
+async function withRescuedResult(
+  { message, remedy }: OutputConflict,
+  client: Nightshift,
+  { job, isLocal, leaving }: AwaitedJob
+): Promise<OutputConflict> {
+  if (!isLocal)
+    return new OutputConflict(message, `the result is kept for "nightshift job wait ${job.id} --out DIR": ${remedy}`)
+  const out = `job-${job.id}/outputs`
+  await saveResult(TERMINAL, client, job.id, out, { signal: leaving.signal })
+  await saveReceiptBeside(TERMINAL, client, job.id, out, leaving.signal)
+  return new OutputConflict(message, `the result is saved in ${out} instead; next time, ${remedy}`)
+}
+
 function reportDetached(waiting: AwaitedJob): number {
   const { job, command, leaving, isLocal } = waiting
   const { cause, exitCode } = leaving
@@ -135,10 +158,11 @@ function reportDetached(waiting: AwaitedJob): number {
   }
   if (command.output === 'json') printReport(job)
   const out = command.sentTo === undefined ? ` --out ${quoted(command.out ?? `job-${job.id}/outputs`)}` : ''
+  const overwrite = out !== '' && command.overwrite === true ? ' --overwrite' : ''
   say(
     `${cause}; ${job.state === 'COMPLETED' ? 'the job has ended, but its result is not all here' : 'the job goes on'}`
   )
-  say(`  nightshift job wait ${job.id}${out}   resumes waiting`)
+  say(`  nightshift job wait ${job.id}${out}${overwrite}   resumes waiting`)
   if (job.state !== 'COMPLETED') say(`  nightshift job abort ${job.id}   cancels it`)
   return exitCode
 }

@@ -204,6 +204,7 @@ const spec = object({
     allowPartial: boolean,
     direct: optional(boolean),
     nameByInput: optional(boolean),
+    overwrite: optional(boolean),
     overwriteInput: optional(boolean),
     budget: optional(text),
     maxPrice: optional(text),
@@ -264,7 +265,9 @@ export const JOB_SCHEMAS = {
     objects: list(object({ key: optional(text), size: optional(number), version: optional(text) }))
   }),
   staged: object({ ...placed, size: number, delivered: optional(object(placed)) }),
-  destination: list(object({ path: text, isInput: flag, sha256: optional(text), isReplaced: flag })),
+  destination: list(
+    object({ path: text, isInput: flag, sha256: optional(text), earlierSha256: optional(text), isReplaced: flag })
+  ),
   'staging-area': object({ user: text, location: opaque, dueAt: optional(number), isSwept: flag }),
   removed: number,
   uncleaned: marker,

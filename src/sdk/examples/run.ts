@@ -1,3 +1,4 @@
+import { randomUUID } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { cp, rm, writeFile, lstat, mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -21,6 +22,7 @@ export interface ExampleOptions extends Pick<JobOptions, 'data'> {
   readonly input?: string
   /** output directory */
   readonly out: string
+  readonly overwrite?: boolean | undefined
   /** a cluster that outlives this run */
   readonly cluster?: ThrowAwayCluster
 }
@@ -60,13 +62,16 @@ interface RoundOptions extends ExampleOptions {
 export async function runRounds<End extends { readonly ok: boolean }>(
   frontend: Frontend,
   example: Example,
-  { dir, data, input, out, cluster, signal }: RoundOptions,
+  { dir, data, input, out, overwrite, cluster, signal }: RoundOptions,
   runJob: (job: JobOptions & JobTarget, isLast: boolean) => Promise<End>
 ): Promise<End> {
   const { rounds: { count, carry } = { count: 1, carry: {} }, chosen } = example
   const job = {
     data,
     out,
+    overwrite,
+    // A round replaces the result of the one before, and so does another run on the sample data.
+    resultOwner: `example ${example.name}${input === undefined ? '' : `, run ${randomUUID()}`}`,
     input: inputOf(example, dir, input),
     localCluster: cluster === undefined && (await needsCluster(data)) ? WORKERS : undefined,
     partitioner: chosen?.partitioner,

@@ -17,6 +17,8 @@ export interface JobOptions extends Readonly<Partial<Pick<JobConfig, Exclude<Fla
   readonly outSecret?: string
   /** output directory, or a URL that the coordinator writes to */
   readonly out?: string
+  /** whose result `out` holds, for jobs that may replace each other's; default: the job's id */
+  readonly resultOwner?: string | undefined
   /** data directory of the coordinator, used to look up stored templates */
   readonly data?: string
   /** the job runs on a temporary local cluster instead of that coordinator */

@@ -13,6 +13,7 @@ import { checkOwner } from '../../fs/ownership.ts'
 import { approveForCluster } from '../approval/unsandboxed.ts'
 import type { Frontend } from '../frontend.ts'
 import { withTemporaryCluster, type TeardownEvents } from '../temporary-cluster.ts'
+import { requireFreeDirectory } from '../results/output-conflicts.ts'
 import { localPathsOf, rememberPaths } from './local-paths.ts'
 
 /** Where a job runs. The default is the coordinator that `findCoordinator` finds. */
@@ -46,6 +47,8 @@ export async function prepareRun(frontend: Frontend, options: JobOptions & JobTa
   // Check early: failing at the end would lose the result with the temporary cluster.
   const out = options.out ?? (options.localCluster === undefined ? undefined : '.')
   if (out !== undefined && locationOf(out) === undefined) checkOwner(out)
+  if (options.out !== undefined && locationOf(options.out) === undefined)
+    await requireFreeDirectory(options.out, options.resultOwner, options)
   if (job.fromTemplate !== undefined) frontend.say(job.fromTemplate)
   const { partitioner, params } = job
   if (

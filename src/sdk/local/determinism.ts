@@ -1,6 +1,4 @@
 import { buffer } from 'node:stream/consumers'
-import { mkdtemp } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { sandboxFile } from '../../data/blocks/block-directory.ts'
@@ -13,12 +11,11 @@ import { comparePaths } from '../../model/paths.ts'
 import type { TaskOutcome } from '../../model/task.ts'
 import { fileSha256 } from '../../fs/file-hash.ts'
 import { removeDirectory } from '../../fs/remove-tree.ts'
-import { createScratchDirectory } from '../../fs/scratch-directory.ts'
-import { cacheDirectory } from '../../util/paths.ts'
 import type { BlockSandbox, SandboxResult, SandboxRun } from './block-sandbox.ts'
 import type { Frontend } from '../frontend.ts'
 import { fileBytes } from '../../fs/read-file.ts'
-import { copyResult, ensureOutputSubdir } from '../results/result-directory.ts'
+import { type OverwriteOptions, requireFreeDirectory } from '../results/output-conflicts.ts'
+import { copyResult, ensureOutputSubdir, TEST_OWNER } from '../results/result-directory.ts'
 import { haveSameBytes, type KeptRun, withRunComparer } from './compare-runs.ts'
 import {
   acceptingRules,
@@ -33,6 +30,7 @@ import { EXACT_RULES } from '../../model/proposed-rules.ts'
 import type { MachineVariant } from './machine-variants.ts'
 import { describeDifference } from '../../model/difference-text.ts'
 import type { FileRef } from '../../model/files.ts'
+import { createTestScratch } from './test-scratch.ts'
 
 /** The outcome of running a block repeatedly on the same input. */
 interface RepeatedRuns {
@@ -61,18 +59,14 @@ export async function runRepeatedly(
   frontend: Frontend,
   sandbox: BlockSandbox,
   manifest: Manifest,
-  given: SandboxRun,
+  given: SandboxRun & OverwriteOptions,
   times: number,
   signal?: AbortSignal,
   variants: readonly MachineVariant[] = []
 ): Promise<RepeatedRuns> {
   const { out, onLog: _, ...quiet } = given
-  if (out !== undefined) await ensureOutputSubdir(out, '.')
-  // Not inside `out`: another user could swap in one of this user's directories and have it removed.
-  const scratch = await createScratchDirectory(join(cacheDirectory(), 'tried')).catch(
-    // In a container the user may have no home directory.
-    async () => await mkdtemp(join(tmpdir(), 'nightshift-tried-'))
-  )
+  if (out !== undefined) await requireFreeDirectory(await ensureOutputSubdir(out, '.'), TEST_OWNER, given)
+  const scratch = await createTestScratch()
   const runs: KeptRun[] = []
   try {
     let first: SandboxResult | undefined
@@ -108,7 +102,7 @@ export async function runRepeatedly(
     const [kept] = runs
     try {
       // Copy only after comparing, because saving may rename files.
-      if (out !== undefined && kept !== undefined) await copyResult(frontend, kept.dir, kept.files, out)
+      if (out !== undefined && kept !== undefined) await copyResult(frontend, kept.dir, kept.files, out, given)
     } finally {
       await removeDirectory(scratch)
     }

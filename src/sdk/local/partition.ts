@@ -1,3 +1,4 @@
+import { createHash } from 'node:crypto'
 import { stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { validateParams } from '../../data/blocks/params.ts'
@@ -13,7 +14,11 @@ import { NightshiftError } from '../../model/errors.ts'
 import { openSource } from '../../data/sources/input-files.ts'
 import { parseParams } from '../jobs/params.ts'
 import { confirmUnsandboxed } from '../approval/unsandboxed.ts'
-import { saveBelow } from '../results/result-directory.ts'
+import { removeDirectory } from '../../fs/remove-tree.ts'
+import type { FileRef } from '../../model/files.ts'
+import { type OverwriteOptions, requireFreeDirectory } from '../results/output-conflicts.ts'
+import { copyResult, saveBelow, TEST_OWNER } from '../results/result-directory.ts'
+import { createTestScratch } from './test-scratch.ts'
 import type { Frontend } from '../frontend.ts'
 
 /** Receives a chunk's name in `--out` and its bytes. */
@@ -22,7 +27,7 @@ type ChunkSink = (path: string, data: AsyncIterable<Uint8Array>) => Promise<void
 /** A partitioner gets the same timeout as a task. */
 const TIMEOUT_S = 3600
 
-interface PartitionOptions {
+interface PartitionOptions extends OverwriteOptions {
   readonly input?: string
   /** directory for the chunks; without it they are discarded */
   readonly out?: string
@@ -40,8 +45,11 @@ export async function partitionLocally(
   signal: AbortSignal
 ) {
   const { input, out } = options
+  if (out !== undefined) await requireFreeDirectory(out, TEST_OWNER, options)
   const source = input === undefined ? undefined : await openSource(input, { signal })
+  let scratch: string | undefined
   try {
+    if (out !== undefined) scratch = await createTestScratch()
     const files = source?.files ?? []
     const engine = await partitionerFor(name, files)
     if (engine === undefined)
@@ -50,17 +58,19 @@ export async function partitionLocally(
       })
     const given = await validateParams(engine, parseParams(options.param ?? []))
     const params = name === 'code' && input !== undefined ? await withTreeDetails(given, input, files) : given
-    const made: { path: string; size: number }[] = []
+    const made: FileRef[] = []
     const saveChunk: ChunkSink = async (path, data) => {
       let size = 0
+      const hash = createHash('sha256')
       const measured = async function* (): AsyncIterable<Uint8Array> {
         for await (const part of data) {
           size += part.length
+          hash.update(part)
           yield part
         }
       }
-      await saveBelow({ path, data: measured() }, out)
-      made.push({ path, size })
+      await saveBelow({ path, data: measured() }, scratch)
+      made.push({ path, size, sha256: hash.digest('hex') })
     }
     const warnings = new Warnings(text => frontend.say(`warning: ${text}`))
     const context = { signal, warn: warnings.warn }
@@ -68,8 +78,11 @@ export async function partitionLocally(
     else
       for await (const data of engine.partition(files, params, context))
         await saveChunk(`data_${made.length}.bin`, data)
-    return { chunks: chunkFiles(made), warnings: warnings.texts }
+    const chunks = chunkFiles(made.map(({ path, size }) => ({ path, size })))
+    if (out !== undefined && scratch !== undefined) await copyResult(frontend, scratch, made, out, options)
+    return { chunks, warnings: warnings.texts }
   } finally {
+    if (scratch !== undefined) await removeDirectory(scratch)
     await source?.close()
   }
 }

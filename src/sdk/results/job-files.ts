@@ -13,6 +13,7 @@ import { openNew, replaceFile, saveToUserPath } from '../../fs/replace-file.ts'
 import { sealStart } from '../../verification/sealed-file.ts'
 import { fileBytes } from '../../fs/read-file.ts'
 import { downloadFiles, ensureOutputSubdir, backUpUserFile, requireUnchanged, saveFiles } from './result-directory.ts'
+import type { OverwriteOptions } from './output-conflicts.ts'
 import type { Frontend } from '../frontend.ts'
 import type { JobView } from '../../model/job.ts'
 import { jobEnded } from '../../model/states.ts'
@@ -80,6 +81,9 @@ export function defaultChunkDir({ jobId, chunk }: ChunkView): string {
   return join(`job-${jobId}`, `chunk-${chunk}`)
 }
 
+/** The result of one chunk must not replace that of another. */
+export const chunkOwner = (jobId: string, chunk: number): string => `${jobId}, chunk ${chunk}`
+
 export async function saveReceipt(
   frontend: Frontend,
   client: Nightshift,
@@ -125,7 +129,12 @@ export async function saveReceiptBeside(
 }
 
 /** Saves the output, logs and receipt of a job that has ended. */
-export async function saveJob(frontend: Frontend, client: Nightshift, job: JobView, out = `job-${job.id}`) {
+export async function saveJob(
+  frontend: Frontend,
+  client: Nightshift,
+  job: JobView,
+  { out = `job-${job.id}`, overwrite }: OverwriteOptions & { readonly out?: string | undefined } = {}
+) {
   if (!jobEnded(job.state))
     throw new NightshiftError('NS_E_JOB_STATE', `job ${job.id} is ${job.state.toLowerCase()}: it has no result yet`, {
       remedy:
@@ -135,7 +144,7 @@ export async function saveJob(frontend: Frontend, client: Nightshift, job: JobVi
     })
   const [outputs, logDir] = [await subdirectory(out, 'outputs'), await subdirectory(out, 'logs')]
   const made = await client.jobs.outputs(job.id, { withModes: true })
-  const files = await saveFiles(frontend, client, job.id, made, outputs)
+  const files = await saveFiles(frontend, client, job.id, made, outputs, { overwrite })
   await saveLogs(client, `/v1/computing/jobs/${job.id}/logs`, join(logDir, 'tasks.ndjson'))
   const receipt = join(out, 'receipt.json')
   await saveReceipt(frontend, client, job.id, receipt)

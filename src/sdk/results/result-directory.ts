@@ -23,11 +23,19 @@ import {
   type ResultTimes,
   writeResultRecord
 } from './result-record.ts'
+import { filesInTheWay, type OverwriteOptions, requireFreeDirectory, userFilesConflict } from './output-conflicts.ts'
 import { fileBytes } from '../../fs/read-file.ts'
 import { containsApprovedPath } from '../approval/protected-files.ts'
 
 /** Downloads are synced together, and then get their names. A large one ends its group. */
 const SYNC_GROUP = { files: 128, largeBytes: 1024 ** 2 } as const
+
+export interface SaveOptions extends OverwriteOptions {
+  readonly signal?: AbortSignal | undefined
+}
+
+/** The owner of what `app test` saves. Each test replaces the result of the one before. */
+export const TEST_OWNER = 'test'
 
 /**
  * Saves a job's output below `dir`.
@@ -38,14 +46,14 @@ export async function saveResult(
   client: Nightshift,
   jobId: string,
   dir: string,
-  signal?: AbortSignal
+  { owner = jobId, ...options }: SaveOptions & { readonly owner?: string | undefined } = {}
 ): Promise<readonly FileRef[]> {
   if (/^\w+:\/\//.test(dir))
     throw new NightshiftError('NS_E_USAGE', `${dir} is not a local directory`, {
       remedy: 'pass a directory; only "job run" accepts a URL as the destination'
     })
   const outputs = await client.jobs.outputs(jobId, { withModes: true })
-  const files = await saveFiles(frontend, client, jobId, outputs, dir, signal)
+  const files = await saveFiles(frontend, client, owner, outputs, dir, options)
   requireUnchanged(outputs)
   return files
 }
@@ -65,20 +73,20 @@ export function requireUnchanged(outputs: readonly ResultFileRef[]): void {
 /**
  * Downloads result files below `dir`, verifying hashes and resuming partial downloads. Files of the previous result
  * are removed, so a reused directory holds only the latest. Unrelated files are kept and reported.
- * @throws NS_E_USAGE for auto-loaded files in a directory that has other content
+ * @param owner the job's id, or a name for the part of it that these files are
+ * @throws OutputConflict, or NS_E_USAGE for auto-loaded files in a directory that has other content
  */
 export async function saveFiles(
   frontend: Frontend,
   client: Nightshift,
-  jobId: string,
+  owner: string,
   made: readonly ResultFileRef[],
   dir: string,
-  signal?: AbortSignal
+  { signal, overwrite }: SaveOptions = {}
 ): Promise<readonly FileRef[]> {
   const files = await replaceResult(
     frontend,
-    dir,
-    jobId,
+    { dir, owner, overwrite },
     made.filter(file => file.changed !== true),
     async (files, times) => await downloadFiles(frontend, client, files, dir, 'the result', signal, times)
   )
@@ -92,10 +100,11 @@ export async function copyResult(
   frontend: Frontend,
   from: string,
   files: readonly FileRef[],
-  dir: string
+  dir: string,
+  { overwrite }: OverwriteOptions = {}
 ): Promise<void> {
   const given = new Map(files.map(({ path }) => [defuseGitPath(path), path]))
-  await replaceResult(frontend, dir, 'test', files, async (files, times) => {
+  await replaceResult(frontend, { dir, owner: TEST_OWNER, overwrite }, files, async (files, times) => {
     for (const { path } of files) {
       const isUserFile = !times.has(path) && existsSync(join(dir, path))
       await saveBelow({ path, data: fileBytes(join(from, given.get(path) ?? path)) }, dir).finally(async () => {
@@ -122,8 +131,7 @@ export async function saveBelow(
 /** Replaces the previous result below `dir`, preserving all other files. Returns the saved files. */
 async function replaceResult(
   frontend: Frontend,
-  dir: string,
-  job: string,
+  { dir, owner, overwrite }: OverwriteOptions & { readonly dir: string; readonly owner: string },
   made: readonly FileRef[],
   writeFiles: (files: readonly FileRef[], times: ResultTimes) => Promise<void>
 ): Promise<readonly FileRef[]> {
@@ -136,10 +144,19 @@ async function replaceResult(
   const times = await previousResultFiles(dir)
   const earlier = new Set(times.keys())
   await checkAutoLoaded(dir, files, earlier)
-  await backUpConflicts(frontend, dir, files, earlier)
+  await requireFreeDirectory(dir, owner, { overwrite })
+  const root = new RootedDir(dir)
+  for (const { path } of files) await root.prepare(path)
+  // A backup name may itself collide with the result.
+  for (;;) {
+    const taken = await filesInTheWay(dir, files, earlier)
+    if (taken.length === 0) break
+    if (overwrite !== true) throw userFilesConflict(dir, taken)
+    for (const path of taken) await backUpUserFile(frontend, join(dir, path))
+  }
   await writeFiles(files, times).catch(async (error: unknown) => {
     // Record the partial result so that it is not mistaken for the user's files. The original error takes precedence.
-    await writeResultRecord(dir, job, times).catch(() => undefined)
+    await writeResultRecord(dir, owner, times).catch(() => undefined)
     throw error
   })
   const renamed = made.find(({ path }) => defuseGitPath(path) !== path)
@@ -149,7 +166,7 @@ async function replaceResult(
         'if you trust them, remove the suffix .off'
     )
   const removed = await removeEarlier(dir, files)
-  await writeResultRecord(dir, job, new Map(files.map(({ path }) => [path, times.get(path)])))
+  await writeResultRecord(dir, owner, new Map(files.map(({ path }) => [path, times.get(path)])))
   if (removed > 0) frontend.say(`${counted(removed, 'file')} of an earlier result removed from ${dir}`)
   return files
 }
@@ -295,26 +312,6 @@ async function downloadToTemp(
     })
   }
   return partial
-}
-
-/** Backs up the files that a result would overwrite, except unmodified files of the previous result. */
-async function backUpConflicts(
-  frontend: Frontend,
-  dir: string,
-  files: readonly FileRef[],
-  earlier: ReadonlySet<string>
-): Promise<void> {
-  const root = new RootedDir(dir)
-  let isRenamed = false
-  for (const file of files) {
-    const full = await root.prepare(file.path)
-    const existing = await stat(full).catch(() => undefined)
-    if (existing?.isFile() !== true || earlier.has(file.path) || (await fileSha256(full)) === file.sha256) continue
-    await backUpUserFile(frontend, join(dir, file.path))
-    isRenamed = true
-  }
-  // A backup name may itself collide with the result.
-  if (isRenamed) await backUpConflicts(frontend, dir, files, earlier)
 }
 
 /** Renames a conflicting user file to a backup name, with a warning. */

@@ -7,10 +7,11 @@ import { checkOwner } from '../../fs/ownership.ts'
 import { ownText } from '../../fs/read-file.ts'
 import { orUndefined } from '../../util/fallible.ts'
 
-/** Lists a directory's result files, so that the next result replaces only those. */
+/** Says whose result a directory holds and lists its files, so that a later result replaces only those. */
 export const RESULT_RECORD = '.nightshift-result.json'
 
 interface ResultRecord {
+  /** a job's id, or what else has written the result, such as `test` */
   readonly job: string
   /** `modifiedMs` detects later edits by the user */
   readonly files: readonly { readonly path: string; readonly modifiedMs: number }[]
@@ -38,7 +39,7 @@ export async function writeResultRecord(dir: string, job: string, times: ResultT
  */
 export async function previousResultFiles(dir: string): Promise<ResultTimes> {
   const found: ResultTimes = new Map()
-  for (const [path, modifiedMs] of new Map((await readRecord(dir)).map(file => [file.path, file.modifiedMs]))) {
+  for (const [path, modifiedMs] of new Map((await readRecord(dir))?.files.map(file => [file.path, file.modifiedMs]))) {
     const full = join(dir, checkRelativePath(path))
     if ((await modifiedMsOf(full)) !== modifiedMs) continue
     checkOwner(full)
@@ -47,15 +48,24 @@ export async function previousResultFiles(dir: string): Promise<ResultTimes> {
   return found
 }
 
-async function readRecord(dir: string): Promise<ResultRecord['files']> {
+/** Who has written the result in `dir`, if any file of it is left. */
+export async function resultOwnerOf(dir: string): Promise<string | undefined> {
+  const record = await readRecord(dir)
+  return record?.files.some(({ path }) => existsSync(join(dir, path))) === true ? record.job : undefined
+}
+
+async function readRecord(dir: string): Promise<ResultRecord | undefined> {
   const file = join(dir, RESULT_RECORD)
-  if (!existsSync(file)) return []
+  if (!existsSync(file)) return undefined
   // Another local user can read the times, and so forge a record.
   checkOwner(file)
   const text = await ownText(file).catch(() => undefined)
-  if (text === undefined) return []
+  if (text === undefined) return undefined
   const isEntry = ({ path, modifiedMs }: ResultRecord['files'][number]): boolean =>
     typeof path === 'string' && typeof modifiedMs === 'number'
   // With a corrupt record, all files count as the user's.
-  return orUndefined(() => (JSON.parse(text) as ResultRecord).files.filter(isEntry)) ?? []
+  return orUndefined(() => {
+    const { job, files } = JSON.parse(text) as ResultRecord
+    return { job, files: files.filter(isEntry) }
+  })
 }

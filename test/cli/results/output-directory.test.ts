@@ -37,6 +37,9 @@ const RESULTS: Readonly<Record<string, readonly string[]>> = {
 /** Content served for dotfiles. */
 let forgedRecord = ''
 
+const OVERWRITE = { overwrite: true }
+const CONFLICT = { code: 'NS_E_OUTPUT_UNWRITABLE', remedy: expect.stringContaining('--overwrite') as string }
+
 let dir: string
 let server: Server
 let client: Nightshift
@@ -74,10 +77,32 @@ afterEach(async () => {
   await rm(dir, { recursive: true, force: true })
 })
 
-it('preserves the mode of a replaced result file', async () => {
+it("refuses a directory with another job's output until that is gone", async () => {
   await saveResult(TERMINAL, client, 'monday', dir)
+  const before = await readdir(dir, { recursive: true })
+  await expect(saveResult(TERMINAL, client, 'chunks', dir)).rejects.toMatchObject(CONFLICT)
+  await expect(copyResult(TERMINAL, dir, [], dir)).rejects.toMatchObject(CONFLICT)
+  expect(await readdir(dir, { recursive: true })).toEqual(before)
+  for (const name of ['total.txt', 'parts', 'old']) await rm(join(dir, name), { recursive: true })
+  await saveResult(TERMINAL, client, 'chunks', dir)
+  expect(await readdir(dir)).toContain('new.txt')
+})
+
+it("replaces its own job's earlier files, but none that the user wrote or changed", async () => {
+  const [earlier, later] = [await client.jobs.outputs('monday'), await client.jobs.outputs('tuesday')]
+  await saveFiles(TERMINAL, client, 'retried', earlier, dir)
+  await saveFiles(TERMINAL, client, 'retried', later, dir)
+  expect(await readFile(join(dir, 'total.txt'), 'utf8')).toBe('total.txt of tuesday')
+  await writeFile(join(dir, 'total.txt'), 'corrected by hand')
+  await expect(saveFiles(TERMINAL, client, 'retried', earlier, dir)).rejects.toMatchObject(CONFLICT)
+  expect(await readFile(join(dir, 'total.txt'), 'utf8')).toBe('corrected by hand')
+  expect(await readFile(join(dir, 'parts/1.txt'), 'utf8')).toBe('parts/1.txt of tuesday')
+})
+
+it('preserves the mode of a replaced result file', async () => {
+  await saveResult(TERMINAL, client, 'monday', dir, OVERWRITE)
   await chmod(join(dir, 'total.txt'), 0o600)
-  await saveResult(TERMINAL, client, 'tuesday', dir)
+  await saveResult(TERMINAL, client, 'tuesday', dir, OVERWRITE)
   expect((await stat(join(dir, 'total.txt'))).mode & 0o777).toBe(0o600)
 })
 
@@ -92,18 +117,18 @@ it('preserves the mode of a replaced app test output', async () => {
 
 it('backs up a user file instead of overwriting it', async () => {
   await writeFile(join(dir, 'total.txt'), 'precious')
-  await saveResult(TERMINAL, client, 'monday', dir)
+  await saveResult(TERMINAL, client, 'monday', dir, OVERWRITE)
   expect(await readFile(join(dir, 'total.txt'), 'utf8')).toBe('total.txt of monday')
   expect(await readFile(join(dir, 'total.txt.old'), 'utf8')).toBe('precious')
   expect(stderr).toContain('total.txt.old')
   await writeFile(join(dir, 'total.txt'), 'corrected by hand')
-  await saveResult(TERMINAL, client, 'tuesday', dir)
+  await saveResult(TERMINAL, client, 'tuesday', dir, OVERWRITE)
   expect(await readFile(join(dir, 'total.txt.old-2'), 'utf8')).toBe('corrected by hand')
 })
 
 it('does not overwrite a backup', async () => {
   await writeFile(join(dir, 'notes.txt'), 'precious')
-  await saveResult(TERMINAL, client, 'unsorted', dir)
+  await saveResult(TERMINAL, client, 'unsorted', dir, OVERWRITE)
   expect(await readFile(join(dir, 'notes.txt.old.old'), 'utf8')).toBe('precious')
 })
 
@@ -122,7 +147,7 @@ it('does not record a user file as a result after a failed download', async () =
   await expect(saveFiles(TERMINAL, client, 'parts', [wrong, ...files], dir)).rejects.toMatchObject({
     code: 'NS_E_BLOB_CORRUPT'
   })
-  await saveResult(TERMINAL, client, 'tuesday', dir)
+  await saveResult(TERMINAL, client, 'tuesday', dir, OVERWRITE)
   expect(await readFile(join(dir, 'tail'), 'utf8')).toBe('mine')
 })
 
@@ -130,33 +155,33 @@ it('treats a result file edited during the download as a user file', async () =>
   const files = await client.jobs.outputs('tuesday')
   server.once('request', () => server.once('request', () => writeFileSync(join(dir, 'total.txt'), 'mine')))
   await saveFiles(TERMINAL, client, 'tuesday', files, dir)
-  await saveResult(TERMINAL, client, 'monday', dir)
+  await saveResult(TERMINAL, client, 'monday', dir, OVERWRITE)
   expect(await readFile(join(dir, 'total.txt.old'), 'utf8')).toBe('mine')
 })
 
 it('does not take over a user file with identical content', async () => {
   await mkdir(join(dir, 'old'))
   for (const path of ['total.txt', 'old/3.txt']) await writeFile(join(dir, path), `${path} of monday`)
-  await saveResult(TERMINAL, client, 'monday', dir)
-  await saveResult(TERMINAL, client, 'tuesday', dir)
+  await saveResult(TERMINAL, client, 'monday', dir, OVERWRITE)
+  await saveResult(TERMINAL, client, 'tuesday', dir, OVERWRITE)
   expect(await readFile(join(dir, 'old/3.txt'), 'utf8')).toBe('old/3.txt of monday')
   expect(await readFile(join(dir, 'total.txt.old'), 'utf8')).toBe('total.txt of monday')
 })
 
 it('still tracks partial and earlier results after a failed download', async () => {
-  await saveResult(TERMINAL, client, 'monday', dir)
-  await expect(saveResult(TERMINAL, client, 'broken', dir)).rejects.toThrow('ENAMETOOLONG')
-  await saveResult(TERMINAL, client, 'parts', dir)
+  await saveResult(TERMINAL, client, 'monday', dir, OVERWRITE)
+  await expect(saveResult(TERMINAL, client, 'broken', dir, OVERWRITE)).rejects.toThrow('ENAMETOOLONG')
+  await saveResult(TERMINAL, client, 'parts', dir, OVERWRITE)
   expect((await readdir(dir)).sort()).toEqual(['.nightshift-result.json', 'head.off', 'tail'])
 })
 
 it('a reused directory holds only the latest result and user files', async () => {
-  await saveResult(TERMINAL, client, 'monday', dir)
+  await saveResult(TERMINAL, client, 'monday', dir, OVERWRITE)
   expect(stderr).toBe('')
   await writeFile(join(dir, 'parts', '2.txt'), 'corrected by hand')
   await writeFile(join(dir, 'notes.txt'), 'mine')
 
-  await saveResult(TERMINAL, client, 'tuesday', dir)
+  await saveResult(TERMINAL, client, 'tuesday', dir, OVERWRITE)
   expect((await readdir(dir)).sort()).toEqual(['.nightshift-result.json', 'notes.txt', 'parts', 'total.txt'])
   expect((await readdir(join(dir, 'parts'))).sort()).toEqual(['1.txt', '2.txt'])
   expect(await readFile(join(dir, 'total.txt'), 'utf8')).toBe('total.txt of tuesday')
@@ -174,7 +199,7 @@ it('a forged record in a result cannot delete user files', async () => {
 })
 
 it("a result cannot block later results by occupying the record's path", async () => {
-  for (const job of ['blocking', 'parts']) await saveResult(TERMINAL, client, job, dir)
+  for (const job of ['blocking', 'parts']) await saveResult(TERMINAL, client, job, dir, OVERWRITE)
   expect((await readdir(dir)).sort()).toEqual(['.nightshift-result.json', 'head.off', 'tail'])
 })
 
@@ -184,7 +209,7 @@ it("a single chunk's result does not overwrite user files", async () => {
   await mkdir(join(dir, 'result'))
   await writeFile(join(dir, 'result', 'Makefile'), 'mine')
   captureStream('stdout', () => undefined)
-  await getJob('j-aaaaaaaaaaaaaaaa', { chunk: 0, out: dir, data, output: 'table' })
+  await getJob('j-aaaaaaaaaaaaaaaa', { chunk: 0, out: dir, overwrite: true, data, output: 'table' })
   expect(await readFile(join(dir, 'result', 'Makefile.old'), 'utf8')).toBe('mine')
   expect(stderr).toContain('Makefile.old')
 })
@@ -248,8 +273,8 @@ it('disables .git/config, which a later "git init" would keep', async () => {
 })
 
 it('two results cannot combine into a Git repository', async () => {
-  await saveResult(TERMINAL, client, 'begun', dir).catch(() => undefined)
-  await saveResult(TERMINAL, client, 'finished', dir)
+  await saveResult(TERMINAL, client, 'begun', dir, OVERWRITE).catch(() => undefined)
+  await saveResult(TERMINAL, client, 'finished', dir, OVERWRITE)
   expect(await readdir(dir)).not.toContain('HEAD')
 })
 
@@ -264,12 +289,14 @@ it('does not follow symlinks out of the output directory', async () => {
   // Temporary names of partial files.
   for (const name of [`total.txt.${sha256.slice(0, 12)}.part`, '.nightshift-result.json.new'])
     await symlink(join(home, '.profile'), join(dir, name))
-  await saveResult(TERMINAL, client, 'monday', dir)
+  await saveResult(TERMINAL, client, 'monday', dir, OVERWRITE)
   expect(await readFile(join(home, '.profile'), 'utf8')).toBe('mine')
 
   await rm(join(dir, 'parts'), { recursive: true })
   await symlink(home, join(dir, 'parts'))
-  await expect(saveResult(TERMINAL, client, 'tuesday', dir)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
+  await expect(saveResult(TERMINAL, client, 'tuesday', dir, OVERWRITE)).rejects.toMatchObject({
+    code: 'NS_E_PATH_UNSAFE'
+  })
   expect((await readdir(home, { recursive: true })).sort()).toEqual(['.config', '.config/x', '.profile', 'notes.txt'])
 })
 

@@ -20,6 +20,7 @@ const FIELDS: Readonly<Record<Exclude<keyof JobSettings, 'check' | 'compare' | '
   retries: { type: 'integer', minimum: 0, maximum: 100, title: 'Retries per chunk' },
   priority: { type: 'integer', minimum: -100, maximum: 100, title: 'Priority' },
   allowPartial: { type: 'boolean', title: 'Deliver partial results if some chunks fail' },
+  overwrite: { type: 'boolean', title: 'Let results replace any object of the same name' },
   overwriteInput: { type: 'boolean', title: 'Let results replace input objects of the same name' }
 }
 
