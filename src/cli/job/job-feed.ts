@@ -1,14 +1,14 @@
-// The commands that feed an open job, and that read any job's results as they come.
+// The commands that feed and end an open job.
 import { NightshiftError } from '../../model/errors.ts'
 import type { AbortAfter } from '../../model/job.ts'
 import { counted } from '../../model/labels.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { NewChunk } from '../../model/open-job.ts'
 import { findCoordinator } from '../../sdk/client/connect.ts'
-import { followResults, requestWithReconnect } from '../../sdk/client/follow.ts'
+import { requestWithReconnect } from '../../sdk/client/follow.ts'
 import { uploadInput } from '../../sdk/jobs/sending.ts'
 import { noteCoordinatorOffline } from '../connection.ts'
-import { type CommandOptions, EXIT, printResult, say } from '../output.ts'
+import { type CommandOptions, printResult } from '../output.ts'
 import { TERMINAL } from '../terminal.ts'
 
 type AddCommand = CommandOptions & { readonly check?: boolean; readonly hidden?: boolean }
@@ -49,33 +49,4 @@ export async function finishEarly(
 ): Promise<void> {
   const job = await (await findCoordinator(command.data)).jobs.finish(id, command.after)
   printResult(command.output, job, `job ${job.id} starts nothing new; to wait for it: nightshift job wait ${job.id}`)
-}
-
-interface ResultsCommand extends CommandOptions {
-  readonly follow?: boolean
-  readonly consume?: boolean
-  readonly cursor?: number
-}
-
-export async function printResults(name: string, command: ResultsCommand): Promise<number> {
-  const client = await findCoordinator(command.data)
-  const { id, open } = await client.jobs.get(name)
-  const following = { connect: client.reconnect, onAway: noteCoordinatorOffline }
-  const consume = async (cursor: number): Promise<void> => {
-    if (command.consume === true)
-      await requestWithReconnect(following, async ({ jobs }) => await jobs.consume(id, cursor))
-  }
-  // refused unless the job is open
-  await consume(0)
-  const after = command.cursor ?? (command.consume === true ? open?.cursor : undefined)
-  for await (const { events, cursor } of followResults(id, after, following, command.follow === true)) {
-    const lines = events.map(event => `${JSON.stringify(event)}\n`).join('')
-    const error = await new Promise<unknown>(resolve => process.stdout.write(lines, resolve))
-    if (error) return EXIT.done
-    if (events.length > 0) await consume(cursor)
-  }
-  const { error } = await requestWithReconnect(following, async ({ jobs }) => await jobs.get(id))
-  if (command.follow !== true || error === undefined) return EXIT.done
-  say(`error ${error.code}: ${error.message}`)
-  return EXIT.jobFailed
 }

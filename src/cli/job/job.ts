@@ -16,7 +16,8 @@ import {
   parseNonNegativeInt,
   repeatable,
   type Run,
-  withOutput
+  withOutput,
+  overwriteOption
 } from '../options.ts'
 import { colours, type CommandOptions, escapeControls, print, printJson, printRows, say } from '../output.ts'
 import { formatBytes, formatDuration, formatTime, present, roundedAmount } from '../../util/format.ts'
@@ -52,6 +53,7 @@ export function define(job: Command, run: Run): void {
     .action(run(lazyAction(async () => (await import('./job-run.ts')).runJob)))
   command('wait <id>', 'wait for a job to finish; exit code 0 only if it has a result')
     .option('--out <dir>', 'download the result to this directory')
+    .addOption(overwriteOption())
     .option('--timeout <s>', 'stop waiting after this long; the job keeps running', SECONDS)
     .action(run(lazyAction(async () => (await import('./job-attach.ts')).waitForAnyJob)))
   command('attach [id]', "follow a job's output and progress, and exit with its status; default: the latest map")
@@ -87,6 +89,7 @@ export function define(job: Command, run: Run): void {
     .action(run(logs))
   command('get <id>', "download a job's output, logs and receipt, or a single chunk")
     .option('--out <dir>', 'default job-<id>, for a chunk job-<id>/chunk-<n>')
+    .addOption(overwriteOption())
     .option('--chunk <n>', 'the result and the logs of this chunk', parseNonNegativeInt)
     .addOption(
       new Option('--partial', 'what is finished so far, in any state, and which chunks are missing').conflicts('chunk')
@@ -101,8 +104,14 @@ export function define(job: Command, run: Run): void {
   command('results <id>', 'print accepted results, revocations and failed chunks as NDJSON')
     .option('-f, --follow', 'wait for more until the job ends')
     .option('--cursor <n>', 'start after the line that had this cursor', parseNonNegativeInt)
-    .option('--consume', 'for an open job: print only what is new, and let the coordinator release it later')
-    .action(run(lazyAction(async () => (await feed()).printResults)))
+    .option('--new', 'for an open job: start after what was consumed')
+    .option('--out <dir>', "save each result in chunk-<n> of this directory, before the result's line is printed")
+    .addOption(overwriteOption())
+    .option('--consume', 'with --out: print only what is new, and let the coordinator release what is saved')
+    .action(run(lazyAction(async () => (await import('./job-results.ts')).printResults)))
+  command('consume <id>', 'let the coordinator release the results of an open job that you have dealt with')
+    .argument('<cursor>', 'that of the last such line of "job results"', parseNonNegativeInt)
+    .action(run(lazyAction(async () => (await import('./job-results.ts')).consumeResults)))
   command('close <id>', 'tell an open job that no more chunks come').action(
     run(lazyAction(async () => (await feed()).closeOpenJob))
   )

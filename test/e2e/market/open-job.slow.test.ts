@@ -31,7 +31,7 @@ describe.runIf(process.getuid?.() === 0 && BUSYBOX !== undefined)('an open job o
     const trusting = 'NIGHTSHIFT_TRUSTED_FOLDERS=$PWD nightshift'
     const id = (await machines.output(`${trusting} job run --open --app ./old --id-only`)).trim()
     const status = async (): Promise<JobView> => await pool.json(`job describe ${id}`)
-    const read = `nightshift job results ${id} --follow --consume >>events`
+    const read = `nightshift job results ${id} --follow --consume --out saved >>events`
     const reader = machines.start(`exec ${read}`)
     await writeFile(join(pool.forgeriesOf('host2'), 'main.sh'), square(7))
 
@@ -58,7 +58,9 @@ describe.runIf(process.getuid?.() === 0 && BUSYBOX !== undefined)('an open job o
     for (const [key, { kind, app }] of latest) {
       expect(kind).toBe('accepted')
       expect(Number(key) <= 6 || app === 'new@1.0').toBe(true)
-      expect(await machines.output(`cat job/outputs/${key}`)).toBe(`${Number(key) ** 2 + Number(app === 'new@1.0')}\n`)
+      expect(await machines.output(`cat job/outputs/${key}/${key}`)).toBe(
+        `${Number(key) ** 2 + Number(app === 'new@1.0')}\n`
+      )
     }
     const { cost, strikes } = await status()
     const struck = (await pool.workers()).filter(worker => worker.strikes > 0).map(({ name }) => name)
