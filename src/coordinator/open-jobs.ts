@@ -36,7 +36,7 @@ export function requireSpaceFor(job: Job, count: number): void {
     )
   if (chunkCount - released + count > LIMITS.chunksPerJob)
     throw new NightshiftError('NS_E_TOO_LARGE', `job ${id} would hold more than ${LIMITS.chunksPerJob} chunks`, {
-      remedy: `consume its results first, with an SDK or "nightshift job results ${id} --consume"`
+      remedy: `consume its results first, with an SDK or "nightshift job results ${id} --consume --out DIR"`
     })
   if (chunkCount + count > LIMITS.chunksPerOpenJob)
     throw new NightshiftError('NS_E_TOO_LARGE', `job ${id} would have had over ${LIMITS.chunksPerOpenJob} chunks`, {
@@ -76,6 +76,19 @@ export function requireCursor({ id, events = 0 }: JobRecord, cursor: number): vo
     throw new NightshiftError('NS_E_USAGE', `job ${id} has ${events} events, so ${cursor} is no cursor of it`, {
       remedy: 'pass the cursor of one of its events'
     })
+}
+
+export const hasReleasedResults = ({ open }: JobRecord): boolean => (open?.released ?? 0) > 0
+
+/** @throws NS_E_BLOB_MISSING if the job has no output, because that would lack the results that it has released */
+export function requireAllResults(record: JobRecord): void {
+  if (!hasReleasedResults(record)) return
+  const { id, open } = record
+  throw new NightshiftError(
+    'NS_E_BLOB_MISSING',
+    `job ${id} has no assembled output, because ${open?.released} of its results were consumed and released`,
+    { remedy: `use the copies that their reader has kept; "nightshift job get ${id} --partial" fetches the others` }
+  )
 }
 
 /** Events that one pass releases. Each pass scans the job's batches. */

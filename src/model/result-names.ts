@@ -23,7 +23,7 @@ const stemOf = (path: string): string => path.slice(0, path.length - extensionOf
 const parentsOf = (path: string): readonly string[] =>
   [...path.matchAll(/\//g)].map(({ index }) => path.slice(0, index))
 
-const keepsNames = (assembler: EngineChoice): boolean =>
+export const keepsNames = (assembler: EngineChoice): boolean =>
   ['passthrough', 'zip', 'tar'].some(name => isBuiltin(assembler, name))
 
 /** @throws NS_E_CONFIG if the job names its results after its input files, and cannot for these */

@@ -44,6 +44,7 @@ import { type JobPlan, planOf } from '../reports/plan.ts'
 import type { JobProfile } from '../reports/profile/job-profile.ts'
 import { viewJob } from '../reports/views.ts'
 import { type Chunk, chunksAt, type Job, type JobRecord } from '../job-state.ts'
+import { requireAllResults } from '../open-jobs.ts'
 import { COORDINATOR_DISK_FULL } from '../scheduling/filters.ts'
 import { CHUNKS } from '../tables.ts'
 import { type AttemptView, attemptViews, chunkProfile, type ChunkView, ChunkWatch, viewChunk } from './chunks.ts'
@@ -334,6 +335,7 @@ export class JobAccess {
 
   async outputs(id: string): Promise<readonly FileRef[]> {
     const { record } = this.#find(id)
+    requireAllResults(record)
     return await this.#outputMutex(async () => {
       const known = this.#outputs.get(record)?.deref()
       if (known !== undefined) return known

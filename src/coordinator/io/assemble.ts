@@ -3,6 +3,7 @@ import { FILE_BYTES, layoutResults, resultsIndex, tooManyResults } from '../../d
 import { builtinEngines } from '../../data/engines/engines.ts'
 import { isolatedAssembler } from '../../data/engines/process/engine-process.ts'
 import { Warnings } from '../../data/engines/warnings.ts'
+import { filePathOf } from '../../fs/key-path.ts'
 import type {
   Assembler,
   Block,
@@ -17,10 +18,11 @@ import { NightshiftError } from '../../model/errors.ts'
 import { countImpliedDirs, type FileRef, totalSize } from '../../model/files.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { checkRelativePath } from '../../model/paths.ts'
-import { resultNamer } from '../../model/result-names.ts'
+import { inputPathOf, keepsNames, resultNamer } from '../../model/result-names.ts'
 import type { InputFile, Task } from '../../model/task.ts'
 import { collectBytes } from '../../util/byte-queue.ts'
 import type { Job } from '../job-state.ts'
+import { hasReleasedResults, requireAllResults } from '../open-jobs.ts'
 import { CUTS, RESULTS } from '../tables.ts'
 import { stagedAmong } from './buckets/window-results.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
@@ -42,8 +44,9 @@ type AssembleContext = Required<Pick<EngineRun, 'signal' | 'warn'>>
 /** Assembles the decided results and stores the output with its file list. Failed chunks contribute no files. */
 export async function assembleJob(io: CoordinatorIo, job: Job, signal: AbortSignal): Promise<Assembled> {
   const { record } = job
-  const isEmpty = (record.open ?? record.leftOut) !== undefined && record.verified === (record.open?.released ?? 0)
-  if (isEmpty) return { outputs: 0, resultBytes: 0, warnings: [] }
+  if (record.spec.dataDestination !== undefined) requireAllResults(record)
+  const isEmpty = (record.open ?? record.leftOut) !== undefined && record.verified === 0
+  if (isEmpty || hasReleasedResults(record)) return { outputs: 0, resultBytes: 0, warnings: [] }
   await io.storage.of(job).flush(signal)
   return await assembleResults(io, job, resultSet(io, job), signal, async files => {
     // the user may be downloading results that are also output files
@@ -157,12 +160,22 @@ export function resultSet(io: CoordinatorIo, job: Job): ResultSet {
 async function* readResults(io: CoordinatorIo, job: Job): AsyncGenerator<ChunkResult> {
   const { id, spec } = job.record
   const tests = [...(spec.earlier ?? []), spec].map(({ app }) => ignoredFileTest({ ...spec, app }))
-  const named = resultNamer(spec)
+  const named = job.record.open === undefined ? resultNamer(spec) : keyNamer(job)
   for await (const [index, files] of RESULTS.entries(io.store, id)) {
     const chunk = Number.parseInt(index, 16)
     const ofChunk = [tests[job.chunks[chunk]?.app ?? 0], tests.at(-1)]
     const verified = files.filter(({ path }) => !ofChunk.some(isIgnored => isIgnored?.(path)))
     yield { chunk, files: named(chunk, verified) }
+  }
+}
+
+/** Puts the files of each chunk of an open job into a directory that is named after its key. */
+function keyNamer({ record: { spec }, chunks }: Job): ReturnType<typeof resultNamer> {
+  return (index, files) => {
+    const chunk = chunks[index]
+    const key = chunk && keepsNames(spec.assembler) ? inputPathOf(spec, chunk) : undefined
+    if (key === undefined) return files
+    return files.map(file => ({ ...file, path: filePathOf(`${filePathOf(key)}/${file.path}`) }))
   }
 }
 

@@ -14,6 +14,8 @@ export async function readConsumed(
   record: JobRecord,
   neededBytes = 0
 ): Promise<ConsumedEvents | undefined> {
+  // the destination is to get the output of all results
+  if (record.spec.dataDestination !== undefined) return undefined
   const { cursor, firstEvent: from, bytes, releasedBytes } = openStateOf(record)
   const releaseUpToBytes = Math.max(releasedBytes + neededBytes, bytes - (state.config.keepResultsBytes ?? Infinity))
   const entries: (readonly [number, FeedEntry])[] = []

@@ -11,6 +11,7 @@ import { checkResultNames } from '../../model/result-names.ts'
 import { inParallel } from '../../util/in-parallel.ts'
 import type { FetchedInput } from '../events.ts'
 import type { Job } from '../job-state.ts'
+import { requireAllResults } from '../open-jobs.ts'
 import { chooseDataPath } from './buckets/data-path.ts'
 import { writeListing } from './buckets/listing.ts'
 import { readOutputs } from './content/output-list.ts'
@@ -56,6 +57,7 @@ async function fetchOutputOf(io: CoordinatorIo, fetching: Fetching, from: string
   }
   await io.flushed()
   const { record } = earlier
+  requireAllResults(record)
   const outputs = usableAsInput(await readOutputs(io.store, record), from)
   const files = outputs.map(({ path, size, sha256 }) => ({ path, size, sha256 }))
   requireJobQuota(io.state, job, partsIn(files))

@@ -4,6 +4,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { coverageOf, type PartialResult } from '../../model/partial-result.ts'
 import type { Job } from '../job-state.ts'
 import { hasResults } from '../kept-results.ts'
+import { hasReleasedResults } from '../open-jobs.ts'
 import { CHUNKS, PARTIAL_OUTPUTS } from '../tables.ts'
 import { assembleResults, resultSet } from './assemble.ts'
 import { deleteRecords } from './content/job-content.ts'
@@ -20,7 +21,7 @@ export async function partialResult(io: CoordinatorIo, job: Job, signal: AbortSi
   const release = await acquireUserPermit(io, `partial ${record.user}`, 1, signal)
   try {
     await io.flushed()
-    if (record.state === 'COMPLETED') return await completedResult(io, job)
+    if (record.state === 'COMPLETED' && !hasReleasedResults(record)) return await completedResult(io, job)
     const all = resultSet(io, job)
     const done = new Set<number>()
     if (hasResults(record)) for await (const { chunk } of all.chunks()) done.add(chunk)
@@ -60,6 +61,8 @@ function restrictedTo(all: ResultSet, done: ReadonlySet<number>): ResultSet {
 
 async function assembled(io: CoordinatorIo, job: Job, results: ResultSet, signal: AbortSignal): Promise<Files> {
   const { assembler } = job.record.spec
+  if (hasReleasedResults(job.record))
+    return await byChunk(results, ['the assembler was not run, because consumed results were released'])
   if ('block' in assembler && permissionsRequestedBy(assembler.block).length > 0)
     return await byChunk(results, ['the assembler was not run, because it could publish the incomplete result'])
   let files: readonly JobOutputFile[] = []

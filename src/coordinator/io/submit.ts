@@ -132,8 +132,8 @@ function checkOpen({ state }: CoordinatorIo, { config, reuse }: JobSpec): void {
       remedy: 'leave out --reuse'
     })
   if (config.open === true && config.nameByInput === true)
-    throw new NightshiftError('NS_E_CONFIG', 'an open job cannot name its output after its input', {
-      remedy: 'leave out --name-by-input; "nightshift job results" gives the key of each result'
+    throw new NightshiftError('NS_E_CONFIG', 'an open job names its output after the keys of its chunks', {
+      remedy: 'leave out --name-by-input'
     })
 }
 

@@ -136,7 +136,7 @@ function endNotices({ state, spec, found, open }: JobRecord): readonly string[] 
   const released = open?.released ?? 0
   return present(
     until !== undefined && found === undefined && `no result has a file that matches --until ${until}`,
-    released > 0 && `the output and the receipt are without the ${released} consumed results that were released`
+    released > 0 && `${released} consumed results were released, so there is no output, and the receipt lacks them`
   )
 }
 

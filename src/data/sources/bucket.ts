@@ -1,12 +1,12 @@
-import { hash, randomBytes } from 'node:crypto'
-import { posix } from 'node:path'
+import { randomBytes } from 'node:crypto'
 import { Readable } from 'node:stream'
 import { type ErrorCode, NightshiftError } from '../../model/errors.ts'
 import { type SignedWriters, STAGING_DIR } from '../../model/direct.ts'
 import { inParallel } from '../../util/in-parallel.ts'
 import { LIMITS } from '../../model/limits.ts'
-import { checkRelativePath, comparePaths, pathProblem } from '../../model/paths.ts'
+import { checkRelativePath, comparePaths } from '../../model/paths.ts'
 import { TimeSlicer } from '../../util/time-slicing.ts'
+import { filePathOf, withHashOfKey } from '../../fs/key-path.ts'
 import { pathPattern } from '../../fs/path-pattern.ts'
 import { remoteLocationName, type ResolvedLocation } from './locations.ts'
 import {
@@ -234,24 +234,6 @@ export function bucketStore(
 function isSameContent(wanted: string | undefined, served: string | undefined, isResumed: boolean): boolean {
   if (wanted === undefined) return !isResumed
   return served === undefined || bareVersion(served) === bareVersion(wanted)
-}
-
-/** Control characters, backslashes, the colon of a drive, and the first character of "", "." and ".." as a name. */
-const UNSAFE_IN_PATH = /[\u0000-\u001f\u007f\\]|(?<=^[A-Za-z]):|(?<=^|\/)(?:\/|\.(?=\.?(?:\/|$)))/g
-
-/** The relative path for a key. What no file name may hold is percent-encoded. */
-function filePathOf(key: string): string {
-  const normal = key.toWellFormed().normalize('NFC')
-  const path = normal.replaceAll(UNSAFE_IN_PATH, sign => `%${Buffer.from(sign).toString('hex').toUpperCase()}`)
-  return pathProblem(path) === undefined ? path : withHashOfKey(path, key)
-}
-
-/** For a path that is too long, or that another key has too. */
-function withHashOfKey(path: string, key: string): string {
-  const { dir, name, ext } = posix.parse(path)
-  const end = `~${hash('sha256', key).slice(0, 12)}${ext.slice(0, 12)}`.toWellFormed()
-  const marked = posix.join(dir, name.slice(0, 60).toWellFormed() + end)
-  return pathProblem(marked) === undefined ? marked : end
 }
 
 /** Keys that differ only in their escapes or Unicode form have one path. The key that is spelled so keeps it. */

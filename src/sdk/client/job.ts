@@ -22,6 +22,7 @@ import { symlinkRedirectError } from '../../fs/symlink-exposure.ts'
 import type { PartialResult } from '../../model/partial-result.ts'
 import type { JobConfig } from '../../model/job-settings.ts'
 import type { ResultEvent } from '../../model/open-job.ts'
+import { decodeText } from '../../util/decode-text.ts'
 
 export type ChunkOutcome = ResultEvent<ResultFile>
 
@@ -150,8 +151,9 @@ export class ResultFile {
     return await this.#nightshift.download(this, 0, signal)
   }
 
+  /** @throws NS_E_INPUT_UNREADABLE unless it is UTF-8, or UTF-16 with a byte order mark */
   async text(): Promise<string> {
-    return (await buffer(await this.read())).toString('utf8')
+    return decodeText(await buffer(await this.read()), this.name, 'NS_E_INPUT_UNREADABLE')
   }
 
   /**
