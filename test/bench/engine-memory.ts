@@ -113,7 +113,7 @@ async function peakMiB([, kind, name, params]: Case, source: string, parent: str
   const command =
     'program' in engine
       ? [join(DIST, programOfEngine(engine))]
-      : [join(DIST, 'cli/main.js'), 'engine', 'test', name, '--input', source, '--out', out, ...options]
+      : [join(DIST, 'cli/main.js'), 'engine', 'test', name, '--input', source, '--out', out, '--overwrite', ...options]
   await run('/usr/bin/time', ['-o', report, '-f', '%M', process.execPath, ...command], { env })
   const kib = Number(await readFile(report, 'utf8'))
   await rm(dir, { recursive: true })

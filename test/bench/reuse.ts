@@ -6,7 +6,8 @@ import { UserMachines } from '../support/user-machines.ts'
 const GOAL = 0.05
 const MANIFEST = { name: 'digest', version: '1.0', platform: 'host', entrypoint: 'main.sh', ignores_position: true }
 const SCRIPT = '#!/bin/sh\nsleep 0.2\nsha256sum <"$TASK_DIR/data.bin" >"$TASK_RESULTS_DIR/sum"\n'
-const RUN = 'nightshift job run --app ./digest --input in --assembler concat --param assembler.output=sums --out out'
+const RUN =
+  'nightshift job run --app ./digest --input in --assembler concat --param assembler.output=sums --out out --overwrite'
 
 /** Times a job, and then the same with `--reuse` after 1 % of its files were changed and 1 % inserted. */
 export async function benchReuse([files = '2000']: readonly string[]): Promise<void> {

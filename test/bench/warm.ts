@@ -17,7 +17,7 @@ const DOWNLOAD =
 const POOL = `OMP_NUM_THREADS=1 ${PYTHON} embed/app/pool.py <texts >expected`
 const jobOf = (lines: number): string =>
   `nightshift job run --app embed@1.0 --input texts --partitioner lines --param partitioner.count=${lines} ` +
-  '--assembler concat --param assembler.output=vectors --out out >&2'
+  '--assembler concat --param assembler.output=vectors --out out --overwrite >&2'
 
 /** Prints the wall time of a warm app beside that of a Python process pool, without root and with the nodes up. */
 export async function benchWarm(): Promise<void> {

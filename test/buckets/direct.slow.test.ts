@@ -164,7 +164,9 @@ describe.runIf(canRun('minio'))('a job from bucket to bucket, on an own worker',
 
   it('takes the usual path, and says so, if the secret may only write', async () => {
     rig.proxy.intercept = ({ method }) => (method === 'PUT' ? undefined : [403, 'AccessDenied'])
-    const job = await completed(await rig.submit('in', 'write-only', 'server', '--out-secret', 'proxy', '--direct'))
+    const job = await completed(
+      await rig.submit('in', 'write-only', 'server', '--out-secret', 'proxy', '--direct', '--overwrite')
+    )
     expect([job.direct, job.warnings]).toEqual([undefined, [expect.stringContaining('--direct')]])
     expect(await rig.objects('write-only')).toEqual(expected)
   })

@@ -31,6 +31,8 @@ async function openBench(): Promise<Bench> {
 }
 
 async function bucketJob(bench: Bench, input: string, out: string, config: Partial<JobSpec['config']> = {}) {
+  // each job has the destination to itself
+  for (const { record } of bench.io.state.jobs.values()) record.spec = { ...record.spec, dataDestination: undefined }
   const job = await bench.job(`j-${bench.io.state.jobs.size}`, 'SUBMITTED')
   const { spec } = job.record
   job.record.spec = {
@@ -198,12 +200,13 @@ describe('a destination', () => {
         await writeOutputs(io, record.id, files, signal)
         record.outputs = files.length
         bucket.writesLeft = writes
+        const ofUser = [...bucket.objects].filter(([, { content }]) => content.toString().startsWith('user '))
         const error = await deliverOutputs(io, job, signal).catch((error: unknown) => error)
         if (error !== undefined) expect(error).toMatchObject({ code: 'NS_E_OUTPUT_UNWRITABLE' })
         else
           for (const { path, sha256 } of files)
             expect(sha256Of(bucket.objects.get(prefix + path)?.content ?? Buffer.alloc(0))).toBe(sha256)
-        for (const [key, object] of inputs) expect(bucket.objects.get(key)).toBe(object)
+        for (const [key, object] of [...inputs, ...ofUser]) expect(bucket.objects.get(key)).toBe(object)
         for (const path of edited ?? [])
           if (inputs.every(([key]) => key !== prefix + path)) bucket.put(prefix + path, Buffer.from('user edit'))
       }

@@ -52,7 +52,7 @@ export class TwoHomes {
       rm -rf result; mkdir -p hash/app
       echo '${JSON.stringify(HASH_APP)}' > hash/manifest.json
       echo 'sha256sum < "$TASK_DIR/data.bin" > "$TASK_RESULTS_DIR/hash"' > hash/app/main.sh
-      NIGHTSHIFT_TRUSTED_FOLDERS=$PWD/hash nightshift job run --app hash --input input.bin --out result 2>&1`)
+      NIGHTSHIFT_TRUSTED_FOLDERS=$PWD/hash nightshift job run --app hash --input input.bin --out result --overwrite 2>&1`)
     const hash = await readFile(this.machines.path('result/hash'), 'utf8')
     return { hash, jobId: /\bj-\w{16}/.exec(printed)?.[0] ?? '' }
   }

@@ -144,7 +144,7 @@ export class VolunteerPool {
   /** Runs an installed app to its end. */
   async run(app: string, options: string, timeoutS = 900): Promise<JobView> {
     const output = await this.machines.output(`rm -rf out
-      NIGHTSHIFT_TRUSTED_FOLDERS=$PWD/${app} nightshift job run --app ./${app} ${options} --out out --timeout ${timeoutS} --output json`)
+      NIGHTSHIFT_TRUSTED_FOLDERS=$PWD/${app} nightshift job run --app ./${app} ${options} --out out --overwrite --timeout ${timeoutS} --output json`)
     return await this.json(`job describe ${(JSON.parse(output) as JobView).id}`)
   }
 }

@@ -54,7 +54,7 @@ async function startJob(installation: string, dir: string) {
   const watch = new MemoryWatch(dir)
   try {
     const api = await Api.of(join(dir, 'home/cluster/coordinator'))
-    const line = 'job run --app count-rows --partitioner rows --assembler sum --input large.csv --out rows'
+    const line = 'job run --app count-rows --partitioner rows --assembler sum --input large.csv --out rows --overwrite'
     const startedAt = performance.now()
     const command = spawn(process.execPath, [mainOf(installation), ...line.split(' ')], {
       cwd: dir,

@@ -75,7 +75,7 @@ export async function twoMachines(): Promise<readonly Line[]> {
       const startedAt = performance.now()
       await nightshift(
         ...['job', 'run', '--app', 'work', '--partitioner', 'rows', '--assembler', 'sum'],
-        ...['--param', `partitioner.size=${CHUNK}`, '--input', 'table.csv', '--out', out]
+        ...['--param', `partitioner.size=${CHUNK}`, '--input', 'table.csv', '--out', out, '--overwrite']
       )
       return (performance.now() - startedAt) / 1000
     }

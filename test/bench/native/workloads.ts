@@ -50,7 +50,7 @@ export async function sumTable(): Promise<readonly Line[]> {
     const perKey = ['job', 'run', '--app', 'per-key', '--partitioner', 'rows', '--assembler', 'sum']
     return await compare(folder, `Python group-by sum of a ${CSV_BYTES / 1e6} MB table`, {
       parallel: `parallel -j${cores} --pipepart --block 8M --header : -a table.csv python3 per-key.py >parts.json`,
-      ours: [...perKey, '--input', 'table.csv', '--out', 'totals']
+      ours: [...perKey, '--input', 'table.csv', '--out', 'totals', '--overwrite']
     })
   })
 }

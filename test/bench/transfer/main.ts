@@ -143,7 +143,7 @@ async function installIdentityApps(bed: Testbed): Promise<void> {
 function identityRace(app: string, mib: number): Race {
   return {
     prepare: `rm -rf out theirs; ${randomMiB(mib)} | base64 | head -c ${mib}M >input`,
-    ours: `nightshift job run --app ./${app} --partitioner lines --assembler concat --input input --out out >&2`,
+    ours: `nightshift job run --app ./${app} --partitioner lines --assembler concat --input input --out out --overwrite >&2`,
     ssh: 'remote cat <input >theirs',
     check: 'cmp input out/*'
   }

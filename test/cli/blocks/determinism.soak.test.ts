@@ -58,7 +58,7 @@ if data == 'hide':
   const out = await folder({ Makefile: 'mine' })
   const run = async (data: string): Promise<unknown> => {
     const input = [{ path: 'data.bin', size: data.length, content: Buffer.from(data) }]
-    return await runRepeatedly(TERMINAL, sandbox, tried.block.manifest, { params: {}, input, out }, 1)
+    return await runRepeatedly(TERMINAL, sandbox, tried.block.manifest, { params: {}, input, out, overwrite: true }, 1)
   }
   try {
     await run('a')

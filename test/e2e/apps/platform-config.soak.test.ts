@@ -205,7 +205,7 @@ describe.runIf(canRun)('platform_config', () => {
     for (const path of ['', 'app', 'manifest.json', `app/${entrypoint}`]) await chmod(`${dir}/${path}`, 0o755)
     const out = await machines.output(
       `cp -r ${dir} .; seq ${feature.chunks ?? 1} > input
-      NIGHTSHIFT_TRUSTED_FOLDERS=$PWD/${name} nightshift job run --app ./${name} --input input --out ${name}.out \\
+      NIGHTSHIFT_TRUSTED_FOLDERS=$PWD/${name} nightshift job run --app ./${name} --input input --out ${name}.out --overwrite \\
         --partitioner lines --param partitioner.count=1 --timeout 200 >&2
       cat ${name}.out/out*`,
       as

@@ -134,7 +134,7 @@ export function testLending(names: readonly BrowserName[]): void {
     expect(availableBalance).toBeCloseTo(Number(earned), 8)
     const job = await lab.machines.output(
       `cp -r ${lab.machines.path('given/primes')} .; echo 1 >one.txt
-      nightshift job run --app ./primes --partitioner lines --input one.txt --out out --budget ${earned} \\
+      nightshift job run --app ./primes --partitioner lines --input one.txt --out out --overwrite --budget ${earned} \\
         --task-timeout 2 --timeout 300 --output json`,
       { on: volunteer }
     )

@@ -112,7 +112,7 @@ it("says in a plan when the funds end, and issues what the owner's jobs need wit
 
   const api = await open('issuing', '--opening-balance', '0.000000001', '--auto-topup')
   expect(await plan('issuing')).not.toHaveProperty('fundsEnd')
-  const { id } = await cli(`job run ${job} --input few --out out --data issuing`)
+  const { id } = await cli(`job run ${job} --input few --out out --overwrite --data issuing`)
   expect(Number((await api.job(id as string)).cost)).toBeGreaterThan(1e-9)
   await api.call('POST', '/v1/auth/users', { id: 'ana' })
   const member = api.as((await api.call('POST', '/v1/auth/api_key', { name: 'key', userId: 'ana' })).apiKey as string)
@@ -131,7 +131,9 @@ it("withdraws a volunteer's names when it leaves, and erases those of one that h
   await json('config set profile always', 'desktop')
   await lend()
   await writeCopyApp(machines.path('copy'))
-  await machines.output('NIGHTSHIFT_TRUSTED_FOLDERS=$PWD/copy nightshift job run --app ./copy --replicas 1 --out out')
+  await machines.output(
+    'NIGHTSHIFT_TRUSTED_FOLDERS=$PWD/copy nightshift job run --app ./copy --replicas 1 --out out --overwrite'
+  )
   await expect.poll(page).toMatchObject(named)
   await json(`lend remove ${(await json('status')).peerId}`, 'desktop')
   await expect.poll(page).toMatchObject({ contributors: [], teams: [], results: 1 })

@@ -144,7 +144,7 @@ describe.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
           await sleep(5000)
           rmSync(`${dir}/most`)
           expect(await api.waitFor(id, ended, 120_000)).toMatchObject({ state: 'COMPLETED' })
-          await cli(`job get ${id} --out got`)
+          await cli(`job get ${id} --out got --overwrite`)
           const counts = readFileSync(`${cwd}/got/outputs/result`, 'utf8').trim().split('\n')
           return counts.reduce((sum, count) => sum + Number(count), 0)
         }
