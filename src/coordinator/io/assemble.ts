@@ -16,6 +16,7 @@ import type {
 } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { countImpliedDirs, type FileRef, totalSize } from '../../model/files.ts'
+import { isBuiltin } from '../../model/job.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { checkRelativePath } from '../../model/paths.ts'
 import { inputPathOf, keepsNames, resultNamer } from '../../model/result-names.ts'
@@ -23,7 +24,7 @@ import type { InputFile, Task } from '../../model/task.ts'
 import { collectBytes } from '../../util/byte-queue.ts'
 import type { Job } from '../job-state.ts'
 import { hasReleasedResults, requireAllResults } from '../open-jobs.ts'
-import { CUTS, RESULTS } from '../tables.ts'
+import { CHUNKS, CUTS, RESULTS } from '../tables.ts'
 import { stagedAmong } from './buckets/window-results.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import type { StepContent } from './content/job-locks.ts'
@@ -135,10 +136,24 @@ async function assembleBuiltin(
     const counted = { ...results, open: (file: FileRef) => step.count(results.open(file)) }
     const assemble = isolatedAssembler(engine, processLimits(io, job.record.user))
     const notes = await CUTS.get(io.store, job.record.id)
-    await assemble(counted, outputs, job.record.spec.params.assembler, { ...context, notes })
+    await assemble(counted, outputs, await assemblerParams(job, results), { ...context, notes })
   } finally {
     step.end()
   }
+}
+
+/** The assembler's parameters, with what the user has already settled by other options. */
+async function assemblerParams({ record: { spec } }: Job, results: ResultSet): Promise<Record<string, unknown>> {
+  const { assembler, params } = spec
+  const implied: Record<string, unknown> = {}
+  if (isBuiltin(assembler, 'csv') && params.partitioner['header'] === true) implied['header'] = true
+  if (['audio', 'video', 'mosaic'].some(name => isBuiltin(assembler, name))) {
+    // chunks are missing only from a result that was asked for as a partial one
+    let count = 0
+    for await (const _ of results.chunks()) count++
+    if (count < results.chunkCount) implied['gaps'] = true
+  }
+  return { ...implied, ...params.assembler }
 }
 
 function engineOf(name: string): Assembler | ProgramEngine {
@@ -160,23 +175,31 @@ export function resultSet(io: CoordinatorIo, job: Job): ResultSet {
 async function* readResults(io: CoordinatorIo, job: Job): AsyncGenerator<ChunkResult> {
   const { id, spec } = job.record
   const tests = [...(spec.earlier ?? []), spec].map(({ app }) => ignoredFileTest({ ...spec, app }))
-  const named = job.record.open === undefined ? resultNamer(spec) : keyNamer(job)
+  const named = resultNamer(spec)
   for await (const [index, files] of RESULTS.entries(io.store, id)) {
     const chunk = Number.parseInt(index, 16)
     const ofChunk = [tests[job.chunks[chunk]?.app ?? 0], tests.at(-1)]
     const verified = files.filter(({ path }) => !ofChunk.some(isIgnored => isIgnored?.(path)))
-    yield { chunk, files: named(chunk, verified) }
+    yield {
+      chunk,
+      files: job.record.open === undefined ? named(chunk, verified) : await belowKey(io, job, chunk, verified)
+    }
   }
 }
 
-/** Puts the files of each chunk of an open job into a directory that is named after its key. */
-function keyNamer({ record: { spec }, chunks }: Job): ReturnType<typeof resultNamer> {
-  return (index, files) => {
-    const chunk = chunks[index]
-    const key = chunk && keepsNames(spec.assembler) ? inputPathOf(spec, chunk) : undefined
-    if (key === undefined) return files
-    return files.map(file => ({ ...file, path: filePathOf(`${filePathOf(key)}/${file.path}`) }))
-  }
+/** Puts the files of an open job's chunk into a directory that is named after its key. */
+async function belowKey(
+  io: CoordinatorIo,
+  { record: { id, spec }, chunks }: Job,
+  index: number,
+  files: readonly FileRef[]
+): Promise<readonly FileRef[]> {
+  if (!keepsNames(spec.assembler)) return files
+  // a completed job has no chunks in memory
+  const chunk = chunks[index] ?? (await CHUNKS.get(io.store, [id, index]))
+  const key = chunk && inputPathOf(spec, chunk)
+  if (key === undefined) return files
+  return files.map(file => ({ ...file, path: filePathOf(`${filePathOf(key)}/${file.path}`) }))
 }
 
 async function assembleInSandbox(
@@ -198,7 +221,7 @@ async function assembleInSandbox(
     engine,
     jobId: id,
     user,
-    spec,
+    spec: { ...spec, params: { ...spec.params, assembler: await assemblerParams(job, results) } },
     chunkCount,
     input,
     ...extras,

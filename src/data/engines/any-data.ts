@@ -4,6 +4,7 @@ import { PARQUET_START } from './input/file-names.ts'
 import { describe, outputName, selectFiles, SELECTION } from './parameters.ts'
 import { parseSize, SIZE } from './quantities.ts'
 import type { Warn } from './warnings.ts'
+import { lossHandler, LOSSY } from './losses.ts'
 
 export const passthroughPartitioner: Partitioner = {
   kind: 'partitioner',
@@ -107,7 +108,8 @@ export const concatAssembler: Assembler = {
     about: 'Joins result files into one, in chunk order, byte for byte.',
     params: {
       ...SELECTION,
-      separator: { type: 'string', maxLength: 65_536, description: 'Text put between two files' }
+      separator: { type: 'string', maxLength: 65_536, description: 'Text put between two files' },
+      ...LOSSY
     },
     example: '--partitioner lines --assembler concat --param assembler.output=all.txt'
   }),
@@ -131,8 +133,9 @@ async function* joined(
     first = false
     for await (const bytes of results.open(file)) {
       if (isLaterStart && PARQUET_START.equals(bytes.subarray(0, PARQUET_START.length)))
-        warn?.(
-          'the results are Parquet, which no program can read when joined by "concat": use "sorted" or "passthrough"'
+        lossHandler(params, warn)(
+          'the results are Parquet, which no program can read when joined by "concat"',
+          'use the assembler "sorted" or "passthrough"'
         )
       isLaterStart = false
       yield bytes

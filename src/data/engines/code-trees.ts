@@ -14,6 +14,7 @@ import { type ArchiveEntry, tarArchive } from './archives.ts'
 import { describe, type Parameter } from './parameters.ts'
 import { LOSSES, type TreeDetails, warnOfPaths, withoutParents } from './tree-details.ts'
 import type { Warn } from './warnings.ts'
+import { type Lose, lossHandler, LOSSY } from './losses.ts'
 
 const DEFAULT_EXCLUDES = ['.git', 'node_modules', '__pycache__'].map(name => `**/${name}/**`)
 
@@ -94,18 +95,19 @@ export const codeAssembler: Assembler = {
     summary: 'The modules of a codebase in their tree again',
     about: `Puts the result files of all tasks back into one tree. Tar archives (*.tar) are unpacked
 there; other files keep their paths. Two tasks may write a file at the same path in
-their archives only if its content is the same. Executable files stay so; links and empty
-directories are left out, with a warning.`,
+their archives only if its content is the same. Executable files stay so. Links are refused,
+and empty directories are left out with a warning.`,
+    params: LOSSY,
     example: '--partitioner code --assembler code --input my-project --out formatted'
   }),
-  async assemble(results, out, _params, { signal, warn }) {
+  async assemble(results, out, params, { signal, warn }) {
     const tree = new Tree(out)
     for await (const { chunk, file, placedPath } of layoutResults(results.chunks, results.chunkCount)) {
       signal.throwIfAborted()
       if (posix.extname(file.path).toLowerCase() === '.tar') await unpack(results.open(file), chunk, tree, signal)
       else await tree.write(placedPath, results.open(file), chunk)
     }
-    tree.warnOfLosses(warn)
+    tree.reportLosses(lossHandler(params, warn), warn)
   }
 }
 
@@ -124,9 +126,9 @@ class Tree {
     if (paths.size < LIMITS.directories) paths.add(path.slice(0, LIMITS.pathChars).normalize())
   }
 
-  warnOfLosses(warn: Warn | undefined): void {
+  reportLosses(lose: Lose, warn: Warn | undefined): void {
     const { links, directories } = this.#skipped
-    warnOfPaths(warn, LOSSES.links, [...links])
+    warnOfPaths(loss => lose(loss, 'let the app write regular files'), LOSSES.links, [...links])
     warnOfPaths(warn, LOSSES.empty, withoutParents([...directories], [...this.#written.keys(), ...links]))
   }
 

@@ -23,7 +23,10 @@ export const csvAssembler: Assembler = {
 by name. Rows keep every byte unless their columns must be moved. Empty files are skipped.`,
     params: {
       ...SELECTION,
-      header: { type: 'boolean', default: true, description: 'Files start with a header' },
+      header: {
+        type: 'boolean',
+        description: 'Files start with a header; true if not given, unless that row has numbers'
+      },
       columns: {
         enum: ['same', 'union'],
         default: 'same',
@@ -41,7 +44,8 @@ by name. Rows keep every byte unless their columns must be moved. Empty files ar
 
 /** The results that are not empty, each open until the next is asked for. */
 async function* tablesOf(results: ResultSet, params: Params, warn?: Warn): AsyncIterable<TextTable> {
-  const options = { ...inputOptions(params, warn), header: params['header'] === true }
+  const { header } = params
+  const options = { ...inputOptions(params, warn), header: header !== false, isHeaderAssumed: header === undefined }
   let usual: TextTable | undefined
   for await (const { path, extension, open } of textResults(results, params)) {
     const delimiter = options.delimiter ?? delimiterOf(`result${extension}`)

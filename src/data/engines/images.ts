@@ -5,6 +5,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { defuseGitPath } from '../../model/paths.ts'
 import { type ZipEntry, zipArchive } from './archives.ts'
 import { describe, FORMAT_SELECTION, OUTPUT } from './parameters.ts'
+import { GAPS, lossHandler, LOSSY } from './losses.ts'
 
 export const imagesAssembler: Assembler = {
   kind: 'assembler',
@@ -16,11 +17,12 @@ export const imagesAssembler: Assembler = {
 with their names. Other files are left out.`,
     params: {
       output: { ...OUTPUT, description: 'Name of a zip archive for the images and the page; a directory if not given' },
-      title: { type: 'string', maxLength: 200, default: 'Pictures', description: 'Heading of the page' }
+      title: { type: 'string', maxLength: 200, default: 'Pictures', description: 'Heading of the page' },
+      ...LOSSY
     },
     example: '--assembler images --input photos/ --out result'
   }),
-  async assemble(results, out, { output, title }, { signal }) {
+  async assemble(results, out, { output, title, lossy }, { signal, warn }) {
     const layout = layoutResults(results.chunks, results.chunkCount)
     const others: string[] = []
     let hasImages = false
@@ -33,6 +35,11 @@ with their names. Other files are left out.`,
       } else if (others.length < 5) others.push(placedPath)
     }
     if (!hasImages) throw noImages(others)
+    if (others.length > 0)
+      lossHandler({ lossy }, warn)(
+        `results that are no images are left out: ${others.join(', ')}`,
+        'keep all with the assembler "passthrough" or "zip"'
+      )
     const pictures = async function* (): AsyncIterable<ZipEntry> {
       for await (const { file, placedPath } of layout)
         if (isImage(placedPath)) yield { path: defuseGitPath(placedPath), open: () => results.open(file) }
@@ -81,7 +88,8 @@ ${WITH_SHARP}`,
         maximum: 1024,
         default: 0,
         description: 'Pixels that a tile shares with each neighbour, beside its size'
-      }
+      },
+      ...LOSSY
     },
     example: `--partitioner tiles --param partitioner.overlap=16 --assembler mosaic \\
     --input satellite.tif --out result`
@@ -97,7 +105,7 @@ export const mosaicAssembler: ProgramEngine = {
     summary: 'Tiles in the picture again that they were cut from',
     about: `Puts the tiles of the partitioner "tiles" together again, trimming the overlap. The app may have
 made each 2, 3, 4 … times as large: then the image is too. ${WITH_SHARP}`,
-    params: FORMAT_SELECTION,
+    params: { ...FORMAT_SELECTION, ...GAPS, ...LOSSY },
     example: '--partitioner tiles --assembler mosaic --input photo.jpg --out result'
   }),
   program: { ...SHARP, readsSource: true }

@@ -1,6 +1,7 @@
 import type { ProgramEngine } from '../../model/block.ts'
 import { describe, FORMAT_SELECTION } from './parameters.ts'
 import { DURATION } from './quantities.ts'
+import { GAPS, LOSSY } from './losses.ts'
 
 // Audio and video engines, implemented in programs/media.ts and programs/languages.ts.
 
@@ -20,7 +21,8 @@ assembler "audio" trims the overlap.
 ${AUDIO_NOTE}`,
       params: {
         every: { ...DURATION, default: '1m', description: 'Length of a piece, such as 30s or 10m' },
-        overlap: { ...DURATION, description: 'Overlap with each neighbour, such as 2s' }
+        overlap: { ...DURATION, description: 'Overlap with each neighbour, such as 2s' },
+        ...LOSSY
       },
       example: '--partitioner audio-time --param partitioner.every=5m --input lecture.mp3'
     }),
@@ -44,7 +46,8 @@ ${AUDIO_NOTE}`,
           default: 0.5,
           description: 'Shortest silence, seconds'
         },
-        noise: { type: 'number', minimum: -120, maximum: 0, default: -35, description: 'Silence threshold in dB' }
+        noise: { type: 'number', minimum: -120, maximum: 0, default: -35, description: 'Silence threshold in dB' },
+        ...LOSSY
       },
       example: '--partitioner audio-silence --param partitioner.every=2m --input interviews/'
     }),
@@ -61,7 +64,8 @@ file names its language is one piece. The language, such as "en", is the tag "co
 ffprobe -v error -show_entries format_tags=comment -of csv=p=0 data.bin
 ${AUDIO_NOTE}`,
       params: {
-        every: { ...DURATION, default: '30s', description: 'Minimum segment length; shorter takes more CPU time' }
+        every: { ...DURATION, default: '30s', description: 'Minimum segment length; shorter takes more CPU time' },
+        ...LOSSY
       },
       example: '--partitioner audio-language --input interviews/'
     }),
@@ -82,7 +86,8 @@ GOP, so a piece may be longer. Pieces include audio. Needs ffmpeg.`,
           type: 'boolean',
           default: false,
           description: 'Encode the video again where that is needed to cut at exactly this length'
-        }
+        },
+        ...LOSSY
       },
       example: '--partitioner video-time --param partitioner.every=30s --input film.mp4'
     }),
@@ -103,7 +108,8 @@ video is re-encoded, almost losslessly. Pieces include audio. Needs ffmpeg.`,
           maximum: 100,
           default: 10,
           description: 'Frame difference that starts a new scene, 1 to 100'
-        }
+        },
+        ...LOSSY
       },
       example: '--partitioner video-scene --assembler video --input film.mp4 --out result'
     }),
@@ -142,7 +148,7 @@ Needs ffmpeg.`,
       about: `Joins the recordings that the tasks wrote, in chunk order. Where the input was several files
 and a partitioner for audio cut them, each becomes one file again, with its tags and chapters.
 Needs ffmpeg.`,
-      params: FORMAT_SELECTION,
+      params: { ...FORMAT_SELECTION, ...GAPS, ...LOSSY },
       example: '--partitioner audio-silence --assembler audio --input talk.wav --out result'
     }),
     program: { ...FFMPEG, readsSource: true }
@@ -162,7 +168,9 @@ flags and tags. Where the input was several videos, each becomes one again. Need
           enum: ['source', 'results', 'none'],
           default: 'source',
           description: 'Where the audio comes from: source (whole), results (in pieces), or none'
-        }
+        },
+        ...GAPS,
+        ...LOSSY
       },
       example: '--partitioner video-scene --assembler video --input film.mp4 --out result'
     }),

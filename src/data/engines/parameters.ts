@@ -3,6 +3,7 @@ import type { EngineDescription, ResultSet } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import { comparePaths } from '../../model/paths.ts'
+import { isMarker } from './input/file-names.ts'
 
 // Engine descriptions, and result selection for assemblers.
 
@@ -95,6 +96,27 @@ export async function* selectFiles(
     if (taken.length === 0 && (path ?? extension) !== undefined) throw missingResult(chunk, files, path ?? `*${suffix}`)
     for (const file of taken) yield { chunk, file }
   }
+}
+
+/**
+ * An assembler that takes only some kinds of file must not drop the others unasked.
+ * @param isTaken tells by its path whether the assembler takes a file
+ * @throws NS_E_ENGINE_FAILED unless `file` or `extension` is given
+ */
+export function refuseDroppedFiles(
+  chunk: number,
+  paths: readonly string[],
+  isTaken: (path: string) => boolean,
+  params: Readonly<Record<string, unknown>>
+): void {
+  if ((params['file'] ?? params['extension']) !== undefined) return
+  const dropped = paths.filter(path => !isTaken(path) && !isMarker(path))
+  if (dropped.length === 0) return
+  throw new NightshiftError(
+    'NS_E_ENGINE_FAILED',
+    `chunk ${chunk} wrote files that this assembler would leave out: ${dropped.slice(0, 5).join(', ')}`,
+    { remedy: 'say which files to take with the parameter "extension" or "file", or keep all with "passthrough"' }
+  )
 }
 
 function missingResult(chunk: number, files: readonly FileRef[], wanted: string): NightshiftError {

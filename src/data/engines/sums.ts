@@ -4,7 +4,7 @@ import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { MAX_JSON_KEY_LENGTH } from '../../util/json-memory.ts'
 import { inputOptions, TEXT_INPUT } from './input/parameters.ts'
 import { decodeUtf8, readText } from './input/text.ts'
-import { describe, OUTPUT, SELECTION } from './parameters.ts'
+import { describe, OUTPUT, refuseDroppedFiles, SELECTION } from './parameters.ts'
 import { textResults } from './text-results.ts'
 import { add, formatDecimal, isDecimal, parseDecimal } from './values/decimal.ts'
 import { JsonNumber, parseExactJson } from './values/json.ts'
@@ -28,7 +28,7 @@ export const sumAssembler: Assembler = {
     summary: 'One JSON file with the numbers of all results added up',
     about: `Adds up JSON results exactly: numbers of the same name, in objects within objects too.
 Lists are joined, in chunk order. Text must be the same in every result.
-Without "file" and "extension" all .json files are taken. Empty ones are skipped.`,
+Without "file" and "extension", all files must be .json files. Empty ones are skipped.`,
     params: {
       ...SELECTION,
       output: { ...OUTPUT, default: 'total.json', description: 'Name of the output' },
@@ -38,6 +38,10 @@ Without "file" and "extension" all .json files are taken. Empty ones are skipped
   }),
   async assemble(results, out, params, { signal, warn }) {
     const total = new Total(warn)
+    for await (const { chunk, files } of results.chunks()) {
+      const paths = files.map(({ path }) => path)
+      refuseDroppedFiles(chunk, paths, path => /\.json$/i.test(path), params)
+    }
     const selected = params['file'] === undefined ? { extension: '.json', ...params } : params
     for await (const { path, open } of textResults(results, selected)) {
       signal.throwIfAborted()

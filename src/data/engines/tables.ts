@@ -1,12 +1,13 @@
 import type { ChunkData, Partitioner, SourceFile } from '../../model/block.ts'
 import { dataFiles, formatOf, type RowFormat } from './input/file-names.ts'
 import { inputOptions, TABLE_INPUT, TEXT_INPUT } from './input/parameters.ts'
-import { warnOfDirectoryColumns } from './input/partition-directories.ts'
+import { checkDirectoryColumns } from './input/partition-directories.ts'
 import { isBlank, lineBlocks, type RecordBlock } from './input/records.ts'
 import { hasRecordStart, sequenceBlocks, type SequenceFormat, sequenceFormatOf } from './input/sequences.ts'
 import { badInput } from './input/streams.ts'
 import { openTextTable, splitFirst } from './input/table.ts'
 import { openText, type Text } from './input/text.ts'
+import { type Lose, lossHandler, LOSSY } from './losses.ts'
 import { describe } from './parameters.ts'
 import { parseSize, SIZE } from './quantities.ts'
 import { type BlankTest, RecordReader } from './record-reader.ts'
@@ -38,7 +39,8 @@ const COUNT_OR_SIZE = {
 const ROW_FORMAT = {
   header: {
     type: 'boolean',
-    description: 'Repeat the first row of a file in each of its chunks; true for csv and tsv if not given'
+    description:
+      'Repeat the first row of a file in each of its chunks; if not given, true for csv and tsv, unless that row has numbers'
   },
   format: {
     enum: ['auto', 'lines', 'csv', 'tsv', 'jsonl', 'fasta', 'fastq'],
@@ -71,7 +73,13 @@ export const linesPartitioner: Partitioner = {
     data: 'text',
     summary: 'Whole lines of text',
     about: ABOUT,
-    params: { ...COUNT_OR_SIZE, ...ROW_FORMAT, format: { ...ROW_FORMAT.format, default: 'lines' }, ...TEXT_INPUT },
+    params: {
+      ...COUNT_OR_SIZE,
+      ...ROW_FORMAT,
+      format: { ...ROW_FORMAT.format, default: 'lines' },
+      ...TEXT_INPUT,
+      ...LOSSY
+    },
     alternatives: ['count', 'size'],
     example: '--partitioner lines --param partitioner.count=1000 --input words.txt'
   }),
@@ -109,12 +117,13 @@ async function* cutTable(file: SourceFile, format: Format, params: Params, conte
   const table = await openTextTable(file.open(), file.path, {
     ...options,
     delimiter,
-    header: params['header'] !== false
+    header: params['header'] !== false,
+    isHeaderAssumed: params['header'] === undefined
   })
   const hint = table.hasOnlyHint ? table.preamble : Buffer.alloc(0)
   try {
     if (params['header'] !== false && table.header.length === 0) return
-    warnOfDirectoryColumns(file.path, table.header, context.warn)
+    checkDirectoryColumns(file.path, table.header, lossHandler(params, context.warn))
     yield* cutRecords(table.blocks, cutOf(params, context.usualBytes), context.signal, {
       file: file.path,
       header: Buffer.concat([hint, table.header]),
@@ -129,17 +138,18 @@ async function* cutTable(file: SourceFile, format: Format, params: Params, conte
 const VCF_START = '##fileformat=VCF'
 
 async function* cutLines(file: SourceFile, format: Format, params: Params, context: Context): AsyncIterable<ChunkData> {
+  const lose = lossHandler(params, context.warn)
   const text = await openText(file.open(), file.path, inputOptions(params))
   try {
     if (format === 'jsonl') {
       checkJsonLines(text)
-      warnOfDirectoryColumns(file.path, text.head, context.warn)
+      checkDirectoryColumns(file.path, text.head, lose)
     }
-    if (format === 'lines') warnOfSplitRecords(file.path, params, context)
+    if (format === 'lines') checkSplitRecords(file.path, params, lose)
     if (text.head.toString('latin1', 0, VCF_START.length) === VCF_START)
-      context.warn?.(
-        `${file.path} is a VCF, which is cut as plain lines, so its header is not repeated in each chunk; ` +
-          'split it with "bcftools +scatter" and use the partitioner "passthrough"'
+      lose(
+        `${file.path} is a VCF, which is cut as plain lines, so its header is not repeated in each chunk`,
+        'split it with "bcftools +scatter" and use the partitioner "passthrough"'
       )
     const lines = lineBlocks(text)
     const isAuto = params['format'] === 'auto'
@@ -157,11 +167,11 @@ async function* cutLines(file: SourceFile, format: Format, params: Params, conte
   }
 }
 
-function warnOfSplitRecords(path: string, { count, size }: Params, { warn }: Context): void {
+function checkSplitRecords(path: string, { count, size }: Params, lose: Lose): void {
   const format = sequenceFormatOf(path)
   const isAligned = format === 'fastq' && size === undefined && Number(count) % FASTQ_LINES === 0
   if (format !== undefined && !isAligned)
-    warn?.(`${path} is cut by lines, which may split its records; set "format" to ${format}`)
+    lose(`${path} is cut by lines, which may split its records`, `set "format" to ${format}`)
 }
 
 /** Refuses an array or object that spans lines. Values are not parsed, since some programs write NaN. */

@@ -1,6 +1,6 @@
 import { shortened } from '../../model/reasons.ts'
 
-/** Reports a loss or a guess to the owner of the job. */
+/** Tells the owner of the job of something that changes no value. For the rest, see losses.ts. */
 export type Warn = (text: string) => void
 
 /** A sandboxed engine, built in or not, warns with a line of stderr that starts with this. */

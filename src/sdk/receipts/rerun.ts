@@ -308,10 +308,15 @@ async function inputFiles(
   const files = source?.files ?? bypassSource()
   const cut = async (by: Readonly<Record<string, unknown>>): Promise<void> => {
     let index = 0
-    for await (const data of engine.partition(files, by, {
-      signal: new AbortController().signal,
-      ...(recipe.usualBytes === undefined ? {} : { usualBytes: recipe.usualBytes })
-    })) {
+    // The job may have accepted a loss without this parameter. The receipt's hashes show whether the chunks are right.
+    for await (const data of engine.partition(
+      files,
+      { ...by, lossy: true },
+      {
+        signal: new AbortController().signal,
+        ...(recipe.usualBytes === undefined ? {} : { usualBytes: recipe.usualBytes })
+      }
+    )) {
       if (wanted.has(index)) found.set(index, await save(data, join(dir, String(index))))
       else for await (const _ of data) continue
       if (++index > Math.max(...wanted)) break

@@ -6,7 +6,7 @@ import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { type ArchiveEntry, zipArchive } from '../../../src/data/engines/archives.ts'
 import { folder } from '../../support/folder.ts'
-import { assemble, type Files, partition, sourceOf } from './support.ts'
+import { assemble, type Files, partition, sourceOf, refusedThenLossy } from './support.ts'
 
 const PROPERTY = { numRuns: 100 }
 
@@ -88,12 +88,14 @@ describe('images', () => {
   ]
 
   it('collects images and writes an HTML-escaped gallery', async () => {
-    const output = await assemble('images', chunks, { title: '<b>' })
+    const output = await refusedThenLossy(async more => await assemble('images', chunks, { title: '<b>', ...more }))
     expect(Object.keys(output).sort()).toEqual(['"><script>.jpg', 'a_0.png', 'a_1.png', 'index.html'])
     const page = String(output['index.html'])
     expect(page).toContain('<img src="a_0.png"')
     expect(page).not.toMatch(/<script|<b>/)
-    expect(Object.keys(unzip((await assemble('images', chunks, { output: 'p.zip' }))['p.zip']!)).length).toBe(4)
+    expect(
+      Object.keys(unzip((await assemble('images', chunks, { output: 'p.zip', lossy: true }))['p.zip']!)).length
+    ).toBe(4)
   })
 
   it('lists the result files when none is an image', async () => {

@@ -52,6 +52,22 @@ describe('rows', () => {
     expect(await rows(files, { encoding: 'utf-16le' })).toEqual(['id,city\n1,Lyon\n', 'id,city\n2,Oslo\n'])
   })
 
+  it.each(['1,10', '1e-3;.5', '7', '2020,2021', '1,Lyon', 'Lyon,2026-01-31', 'Lyon,2020'])(
+    'asks whether the first row %s is a header, and so does csv',
+    async row => {
+      const files = { 'a.csv': `${row}\n${row}\n` }
+      const refusal = { code: 'NS_E_INPUT_UNREADABLE', remedy: expect.stringContaining('"header"') as string }
+      await expect(rows(files)).rejects.toMatchObject(refusal)
+      await expect(assemble('csv', [files, files])).rejects.toMatchObject(refusal)
+      expect(await rows(files, { header: false })).toEqual([`${row}\n`, `${row}\n`])
+      expect(await rows(files, { header: true })).toEqual([files['a.csv']])
+    }
+  )
+
+  it('takes years among other names for a header', async () => {
+    expect(await rows({ 'a.csv': 'city,2020,2021\nLyon,5,7\n' })).toEqual(['city,2020,2021\nLyon,5,7\n'])
+  })
+
   it('asks for skip where a title could be a header', async () => {
     const files = { 'a.csv': 'name\nDoe, Jane\nRoe, Rick\n' }
     await expect(rows(files)).rejects.toMatchObject({ remedy: expect.stringContaining('"skip"') })

@@ -2,7 +2,7 @@ import * as fc from 'fast-check'
 import { DateTime } from 'luxon'
 import { describe, expect, it } from 'vitest'
 import { save, savedForm, seeded } from './saved-forms.ts'
-import { assemble, sourceOf, texts, warnings } from './support.ts'
+import { assemble, sourceOf, texts, warnings, refusedThenLossy } from './support.ts'
 
 /** Luxon formats of lines; MSG stands for the message. */
 const FAMILIES = {
@@ -63,7 +63,9 @@ async function merged(logs: readonly (string | Buffer)[], params = {}): Promise<
 
 const linesOf = (text: string): string[] => text.split(/\r?\n/).filter(line => line !== '')
 
-it.each(Object.entries(FAMILIES))('cuts and merges %s logs by the time of each line', async (_, format) => {
+it.each(Object.entries(FAMILIES))('cuts and merges %s logs by the time of each line', async (family, format) => {
+  // its year could as well be the day
+  const params = family === 'spark' ? { format: '%y/%m/%d %H:%M:%S' } : {}
   await fc.assert(
     fc.property(entries, savedForm, async (found, form) => {
       const starts = [0, 1].map(host => ({ seconds: START + host, zone: 'UTC', host, message: 'up', trace: [] }))
@@ -75,12 +77,12 @@ it.each(Object.entries(FAMILIES))('cuts and merges %s logs by the time of each l
         })
       const expected = (some: typeof all): string[] => write(some).filter(line => line !== '')
       const hourOf = ({ seconds }: { seconds: number }): number => Math.floor(seconds / 3600)
-      const chunks = await texts('time', sourceOf({ log: save(write(all), form) }, 500))
+      const chunks = await texts('time', sourceOf({ log: save(write(all), form) }, 500), params)
       expect(chunks.map(linesOf)).toEqual(
         [...new Set(all.map(hourOf))].map(hour => expected(all.filter(it => hourOf(it) === hour)))
       )
       const hosts = [1, 0].map(host => save(write(all.filter(it => it.host === host)), form))
-      expect(linesOf(await merged(hosts))).toEqual(expected(all))
+      expect(linesOf(await merged(hosts, params))).toEqual(expected(all))
     }),
     seeded(3)
   )
@@ -118,14 +120,22 @@ describe('logs', () => {
 
 describe('time', () => {
   it.each([
-    ['26/03/03 10:00:00 one\n26/03/03 11:00:00 two\n', 2, 1],
-    ['[11.20 10:00:00] a\n[08.15 10:00:00] b\n', 2, 1],
-    ['Dec 31 10:00:00 a\nJan  2 10:00:00 b\n', 2, 0],
-    ['03-03 10:00:00.000 one\n03-03 11:00:00.000 two\n', 2, 0],
-    ['Mar  3 10:00:00 a\nMar  3 10:00:01 -12 degrees\nMar  3 10:00:02 PM: suspend\n', 1, 0],
-    ['Mar  3 10:00:00 a\nMar  3 10:00:01 b\n2026-03-03T12:00:00Z c\n', 1, 1]
-  ])('cuts %j into %i chunks with %i warnings', async (log, chunks, warned) => {
+    ['Dec 31 10:00:00 a\nJan  2 10:00:00 b\n', 2],
+    ['03-03 10:00:00.000 one\n03-03 11:00:00.000 two\n', 2],
+    ['Mar  3 10:00:00 a\nMar  3 10:00:01 -12 degrees\nMar  3 10:00:02 PM: suspend\n', 1]
+  ])('cuts %j into %i chunks', async (log, chunks) => {
     expect(await texts('time', sourceOf({ log, _SUCCESS: 'x', empty: '\n' }))).toHaveLength(chunks)
-    expect(warnings).toHaveLength(warned)
+    expect(warnings).toEqual([])
+  })
+
+  it.each([
+    ['26/03/03 10:00:00 one\n26/03/03 11:00:00 two\n', 'format', 2],
+    ['2026-03-03 10:00:00 CST one\n2026-03-03 11:00:00 CST two\n', 'timezone', 2],
+    ['[11.20 10:00:00] a\n[08.15 10:00:00] b\n', 'lossy', 2],
+    ['Mar  3 10:00:00 a\nMar  3 10:00:01 b\n2026-03-03T12:00:00Z c\n', 'lossy', 1]
+  ])('refuses to guess the times of %j, and names %s', async (log, parameter, chunks) => {
+    const cut = async (params: object) => await texts('time', sourceOf({ log }), { ...params })
+    expect(await refusedThenLossy(cut, parameter)).toHaveLength(chunks)
+    expect(warnings).toHaveLength(1)
   })
 })

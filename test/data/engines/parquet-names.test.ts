@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { parquetRows } from '../../../src/data/engines/databases.ts'
 import { partitionerFor } from '../../../src/data/engines/engines.ts'
 import { fixture } from './round-trip/oracles.ts'
-import { assemble, sourceOf, warnings } from './support.ts'
+import { assemble, sourceOf, warnings, refusedThenLossy } from './support.ts'
 import { runTables } from './table-program.ts'
 
 const TABLE = fixture('ns.parquet')
@@ -20,8 +20,7 @@ it('takes text that begins like Parquet for text', async () => {
 it('names assemblers that can join Parquet results', async () => {
   const results = [{ 'p.parquet': TABLE }, { 'p.parquet': TABLE }]
   await expect(assemble('csv', results)).rejects.toMatchObject({ remedy: expect.stringContaining('"sorted"') })
-  await assemble('concat', results)
-  expect(warnings).toEqual([expect.stringContaining('"sorted"')])
+  await refusedThenLossy(async params => await assemble('concat', results, { ...params }), 'sorted')
   await assemble('concat', results.slice(1))
   expect(warnings).toEqual([])
 })

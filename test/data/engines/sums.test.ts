@@ -8,7 +8,8 @@ describe('sum', () => {
       { 'a.json': '{"lines": 2, "by": {"x": 1, "__proto__": 1}, "seen": [1], "unit": "m"}', 'log.txt': 'no' },
       { 'a.json': '{"lines": 3, "by": {"x": 0.5, "y": 4}, "seen": [2], "unit": "m"}' }
     ]
-    const { 'total.json': total } = await assemble('sum', results)
+    await expect(assemble('sum', results)).rejects.toMatchObject({ remedy: expect.stringContaining('"extension"') })
+    const { 'total.json': total } = await assemble('sum', results, { extension: '.json' })
     expect(String(total).replaceAll(/\s/g, '')).toBe(
       '{"lines":5,"by":{"x":1.5,"__proto__":1,"y":4},"seen":[1,2],"unit":"m"}'
     )

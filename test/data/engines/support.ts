@@ -1,4 +1,5 @@
 import { createHash } from 'node:crypto'
+import { expect } from 'vitest'
 import { validateParams } from '../../../src/data/blocks/params.ts'
 import { builtinEngines } from '../../../src/data/engines/engines.ts'
 import {
@@ -114,4 +115,10 @@ function refOf(path: string, content: Uint8Array | string, contents: Map<string,
   const sha256 = createHash('sha256').update(bytes).digest('hex')
   contents.set(sha256, bytes)
   return { path, size: bytes.length, sha256 }
+}
+
+/** Expects an engine to refuse a loss, naming this parameter. Returns what it gives once the loss is accepted. */
+export async function refusedThenLossy<T>(run: (params: object) => Promise<T>, parameter = 'lossy'): Promise<T> {
+  await expect(run({})).rejects.toMatchObject({ remedy: expect.stringContaining(`"${parameter}"`) as string })
+  return await run({ lossy: true })
 }

@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { DuckDBInstance } from '@duckdb/node-api'
 import { afterAll, describe, expect, it } from 'vitest'
 import { runTables } from './table-program.ts'
+import { refusedThenLossy } from './support.ts'
 
 const dir = mkdtempSync(join(tmpdir(), 'nightshift-parquet-'))
 const duckdb = await (await DuckDBInstance.create(':memory:', { threads: '1' })).connect()
@@ -89,12 +90,27 @@ describe('range and key', () => {
     [['2026-10-25T02:30:00+02:00', '2026-10-25T00:45:00Z', '2026-10-25T02:10:00+01:00'], { every: 'hour' }, '1,0 2'],
     [['-0.05', '0', '0.2', '0.3', '0.6', '0.7', ''], { every: 0.1 }, '0 1 2 3 4 5 6'],
     [['-0,05', '0', '0,2', '0,3', '0,39', '?'], { every: 0.1 }, '0 1 2 4,3 5'],
-    [['05/01/26', '20/01/26', '05/02/26'], { every: 'month' }, '1,0 2'],
+    [['05/01/26', '20/01/26', '05/02/26'], { every: 'month', format: '%d/%m/%y' }, '1,0 2'],
     [['20260105', '20260120', '20260205'], { every: 'month', format: '%Y%m%d' }, '1,0 2'],
     [['2026-01-31T22:00Z', '2026-01-31T23:30Z'], { every: 'month', timezone: 'Europe/Berlin' }, '0 1']
   ])('cuts %j by %j', async (values, params, chunks) => {
     const { texts } = await runTables('range', column(values), { column: 'v', ...params })
     expect(texts.map(numbersIn).join(' ')).toBe(chunks)
+  })
+
+  it.each([
+    [['05/01/26', '20/01/26', '05/02/26'], 'month', 'format'],
+    [['$5', '€7'], 10, 'lossy']
+  ])('refuses to guess the values %j', async (values, every, parameter) => {
+    const cut = async (more: object) => await runTables('range', column(values), { column: 'v', every, ...more })
+    expect((await refusedThenLossy(cut, parameter)).warnings).toHaveLength(1)
+  })
+
+  it.each(['sorted', 'merge'] as const)('has %s drop no result file unasked', async engine => {
+    const files = { 'a.csv': 'k\n1\n', 'plot.png': 'x' }
+    const params = engine === 'sorted' ? { by: 'k' } : { key: 'k' }
+    await expect(runTables(engine, files, params)).rejects.toMatchObject({ code: 'NS_E_ENGINE_FAILED' })
+    expect((await runTables(engine, files, { ...params, extension: 'csv' })).texts).toEqual(['k\n1\n'])
   })
 
   it('says that a table has no rows', async () => {

@@ -1,6 +1,15 @@
 import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { assemble, type Files, lightPartitioner, partition, sourceOf, texts, warnings } from './support.ts'
+import {
+  assemble,
+  type Files,
+  lightPartitioner,
+  partition,
+  sourceOf,
+  texts,
+  warnings,
+  refusedThenLossy
+} from './support.ts'
 
 const PROPERTY = { numRuns: 50 }
 
@@ -17,9 +26,10 @@ async function firstOf<T>(items: AsyncIterable<T>): Promise<readonly T[]> {
   return []
 }
 
-it.each(['rows', 'lines'])('warns that %s cuts a VCF without repeating its header', async engine => {
+it.each(['rows', 'lines'])('has %s refuse to cut a VCF without repeating its header', async engine => {
   const vcf = '##fileformat=VCFv4.2\n#CHROM\tPOS\n1\t5\n'
-  expect((await texts(engine, sourceOf({ 'a.vcf': vcf }), { count: 1 })).join('')).toBe(vcf)
+  const cut = async (more: object) => await texts(engine, sourceOf({ 'a.vcf': vcf }), { count: 1, ...more })
+  expect((await refusedThenLossy(cut)).join('')).toBe(vcf)
   expect(warnings).toEqual([expect.stringContaining('a.vcf is a VCF')])
 })
 

@@ -30,7 +30,7 @@ export function streamList(file: string, options: InputOptions): AsyncIterable<r
 /** The header, then the rows. Delimiter and title lines are detected. */
 export async function readTable(file: string, options: InputOptions): Promise<Records> {
   return await collect(file, options, async function* (data, name) {
-    const table = await openTextTable(data, name, { warn: options.warn })
+    const table = await openTextTable(data, name, { warn: options.warn, isHeaderAssumed: true })
     const names = columnNames(table)
     // in "id, name" the space belongs to the delimiter
     const unpadded = (field: string, i: number): string =>

@@ -1,6 +1,7 @@
 import { findColumn, splitFields } from './fields.ts'
 import { finalEnds, LF } from './records.ts'
 import { badInput } from './streams.ts'
+import { type Lose, lossHandler } from '../losses.ts'
 import type { Warn } from '../warnings.ts'
 import { bomLength } from './text.ts'
 
@@ -10,6 +11,8 @@ export interface HeaderOptions {
   readonly delimiter?: string | undefined
   /** false if the first row is data */
   readonly header?: boolean | undefined
+  /** nobody has said that there is a header, so refuse one that looks like data */
+  readonly isHeaderAssumed?: boolean
   /** lines above the header; detected if not given */
   readonly skip?: number | undefined
   /** a sibling file: one that starts with the same header is read the same way, however few rows it has */
@@ -18,6 +21,8 @@ export interface HeaderOptions {
   readonly columns?: readonly string[] | undefined
   /** in doubt take the first row rather than refuse */
   readonly isLenient?: boolean
+  /** see losses.ts */
+  readonly lossy?: boolean | undefined
   readonly warn?: Warn | undefined
 }
 
@@ -71,6 +76,7 @@ export function detectLayout(head: Buffer, file: string, options: HeaderOptions)
   const best = bestOf(candidates, options.columns)
   if (best.isDoubtful && options.isLenient === true) return detectLayout(head, file, { ...options, skip: 0 })
   if (detectsTitle) reportTitle(best, file, options)
+  if (header && options.isHeaderAssumed === true) checkHeaderIsNoData(best, file, lossHandler(options, options.warn))
   const found = header ? (best.rows[best.headerIndex]?.offset ?? start) : start
   const offset = found === bom ? 0 : found
   return {
@@ -99,6 +105,22 @@ const FIRST_ROW = { headerIndex: 0, isDoubtful: false }
 /** Numbers and dates, except years, which often name columns. */
 const isValue = (field: string): boolean => /^[-+$€£]?\d[\d\s.,:/TZ+%-]*$/.test(field.trim()) && !isYear(field)
 const isYear = (field: string): boolean => /^(19|20)\d\d$/.test(field)
+
+const isNumeric = (field: string): boolean =>
+  isValue(field) || /^[-+]?(\d+\.?\d*|\.\d+)(e[-+]?\d+)?$/i.test(field.trim())
+
+/** Years may name columns, but not all of them, and not one that holds years. */
+function checkHeaderIsNoData({ rows, headerIndex, delimiter }: Candidate, file: string, lose: Lose): void {
+  const [names = [], below = []] = [rows[headerIndex]?.fields, rows[headerIndex + 1]?.fields]
+  const isData = (name: string, i: number): boolean => (isYear(name) ? isYear(below[i] ?? '') : isNumeric(name))
+  const filled = names.filter(name => name.trim() !== '')
+  if (filled.length === 0 || !(names.some(isData) || filled.every(isNumeric))) return
+  lose(
+    `the first row of ${file} could be its header or data: ${JSON.stringify(names.join(delimiter).slice(0, 100))}`,
+    'give it a header without numbers or dates',
+    'set the engine parameter "header": to true if that row names the columns, and to false if it is data'
+  )
+}
 
 /** The header is the first row as wide as the data. Narrower rows above it are a title, given some evidence. */
 function findHeader(rows: readonly Row[]): Pick<Candidate, 'headerIndex' | 'isDoubtful'> {

@@ -1,3 +1,4 @@
+import { LOSSY } from '../losses.ts'
 import type { Warn } from '../warnings.ts'
 import type { TableOptions } from './table-options.ts'
 
@@ -24,9 +25,10 @@ export const TABLE_INPUT = {
       { type: 'string', maxLength: 256 },
       { type: 'integer', minimum: 1 }
     ],
-    description: 'Name or number of the sheet of a workbook; the first visible one with data if not given'
+    description: 'Name or number of the sheet of a workbook; needed if several have data'
   },
-  ...TEXT_INPUT
+  ...TEXT_INPUT,
+  ...LOSSY
 } as const
 
 export const TIMEZONE = {
@@ -36,6 +38,6 @@ export const TIMEZONE = {
 } as const
 
 export function inputOptions(params: Readonly<Record<string, unknown>>, warn?: Warn): TableOptions {
-  const { delimiter, skip, sheet, encoding } = params as TableOptions
-  return { delimiter, skip, sheet, encoding, warn }
+  const { delimiter, skip, sheet, encoding, lossy } = params as TableOptions
+  return { delimiter, skip, sheet, encoding, lossy, warn }
 }

@@ -1,5 +1,5 @@
 import { unescape } from 'node:querystring'
-import type { Warn } from '../warnings.ts'
+import type { Lose } from '../losses.ts'
 
 // Spark, Hive and Arrow move a column into directory names: year=2026/part-0.parquet.
 
@@ -19,10 +19,13 @@ export function directoryColumns(path: string): ReadonlyMap<string, string | nul
  * Only Parquet gets columns from its directories.
  * @param head the header of a table, or the start of JSON Lines
  */
-export function warnOfDirectoryColumns(path: string, head: Buffer, warn: Warn | undefined): void {
+export function checkDirectoryColumns(path: string, head: Buffer, lose: Lose): void {
   for (const name of directoryColumns(path).keys()) {
     const words = head.toString().split(/["\r\n\t,;|\uFEFF]/)
     if (!words.includes(name))
-      warn?.(`directories such as ${name}=… become a column only for Parquet, so the rows lack their "${name}"`)
+      lose(
+        `directories such as ${name}=… become a column only for Parquet, so the rows lack their "${name}"`,
+        'write that column into the files'
+      )
   }
 }

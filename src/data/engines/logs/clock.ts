@@ -16,12 +16,15 @@ import {
 import { DAY_SECONDS, TimeZone } from '../values/zones.ts'
 import { LayoutDetector, type LayoutParams, type LogLayout } from './layout.ts'
 import { type LogFile, logLines } from './log-file.ts'
+import { type Lose, lossHandler } from '../losses.ts'
+import { TIME_REMEDY } from './parameters.ts'
 
 // Settles, for all logs of a job together, what their lines leave open: the order of day and month, and the year.
 
 export interface LogParams extends LayoutParams, TextOptions {
   readonly timezone?: string
   readonly year?: number
+  readonly lossy?: boolean
 }
 
 export interface LogContext {
@@ -57,7 +60,8 @@ export async function logClocks(
   { signal, warn }: LogContext
 ): Promise<ReadonlyMap<LogFile, LogClock>> {
   const detector = new LayoutDetector(params)
-  const zone = new TimeZone(params.timezone, warn)
+  const lose = lossHandler(params, warn)
+  const zone = new TimeZone(params.timezone, lose)
   const logs: Sampled[] = []
   for (const file of files) {
     signal.throwIfAborted()
@@ -79,10 +83,10 @@ export async function logClocks(
     await settleOrder(
       unordered.filter(log => spelling(log) === each),
       params,
-      { signal, warn }
+      { signal, warn, lose }
     )
-  if (params.year === undefined) settleYears(logs, warn)
-  return new Map(logs.map(log => [log.file, clockOf(log, detector, zone, warn)]))
+  if (params.year === undefined) settleYears(logs, lose)
+  return new Map(logs.map(log => [log.file, clockOf(log, detector, zone, lose)]))
 }
 
 async function* samples(file: LogFile, options: TextOptions): AsyncIterable<readonly string[]> {
@@ -106,7 +110,7 @@ const DECISIVE_SPAN_RATIO = 5
 async function settleOrder(
   logs: readonly Sampled[],
   options: TextOptions,
-  { signal, warn }: LogContext
+  { signal, warn, lose }: LogContext & { readonly lose: Lose }
 ): Promise<void> {
   const evidence = new OrderEvidence()
   for (const { file, layout } of logs) {
@@ -133,12 +137,13 @@ async function settleOrder(
     throw badInput(`${dates} mix day-first and month-first order`, 'give logs of each kind a job of their own')
   for (const log of logs) log.order = best.order
   if (rival === undefined || (rival.first === best.first && spanOf(best) === 0 && readings.length === 2)) return
+  const remedy = `set "format" to ${readings.map(({ order }) => evidence.formatFor(order)).join(' or ')}`
   if (reversals(rival.reversals) === reversals(best.reversals) && spanOf(rival) < DECISIVE_SPAN_RATIO * spanOf(best))
-    throw badInput(
-      `the order of day, month and year is ambiguous for ${dates}`,
-      `set "format" to ${readings.map(({ order }) => evidence.formatFor(order)).join(' or ')}`
-    )
-  warn?.(`${dates} were read as ${evidence.formatFor(best.order)}; "format" sets another order`)
+    throw badInput(`the order of day, month and year is ambiguous for ${dates}`, remedy)
+  const guess = `${dates} seem to be ${evidence.formatFor(best.order)}, but fit another order too`
+  // only dates with dots have a convention
+  if (example?.mark === '.' && best.order === 'dmy') warn?.(`${guess}; ${remedy}`)
+  else lose(guess, remedy)
 }
 
 const firstDay = ({ first, order }: Sampled, year?: number): number => dayOf(first, order, year) ?? 0
@@ -146,7 +151,7 @@ const dayName = (day: number): string => new Date(day * DAY_SECONDS * 1000).toUT
 const YEAR_DAYS = 365.25
 
 /** Logs without years lie near those that have them, or else as close to each other as possible. */
-function settleYears(logs: readonly Sampled[], warn: Warn | undefined): void {
+function settleYears(logs: readonly Sampled[], lose: Lose): void {
   const yearless = logs.filter(({ first }) => !hasYear(first))
   const dated = logs.filter(({ first }) => hasYear(first)).map(log => firstDay(log))
   const reference = dated.sort((a, b) => a - b)[dated.length >> 1]
@@ -161,13 +166,13 @@ function settleYears(logs: readonly Sampled[], warn: Warn | undefined): void {
   for (const log of yearless) if (firstDay(log) >= widest.day) log.year--
   const from = dayName(widest.day)
   if (overNewYear > MAX_LATE_DAYS)
-    warn?.(`the logs have no years, and were read as running from ${from} into the next year; "year" puts them in one`)
+    lose(`the logs have no years, and read as running from ${from} into the next year`, 'set "year" to put them in one')
 }
 
 /** A December line this shortly before a January one is late, and not eleven months ahead. */
 const MAX_LATE_DAYS = 31
 
-function clockOf(log: Sampled, detector: LayoutDetector, zone: TimeZone, warn: Warn | undefined): LogClock {
+function clockOf(log: Sampled, detector: LayoutDetector, zone: TimeZone, lose: Lose): LogClock {
   const { file, layout, first, order } = log
   let { year } = log
   let day = firstDay(log, year)
@@ -179,9 +184,10 @@ function clockOf(log: Sampled, detector: LayoutDetector, zone: TimeZone, warn: W
     if (found === undefined) return undefined
     const isNextYear = found < day - YEAR_DAYS / 2
     if (!hasYear(fields) && day - found > MAX_LATE_DAYS && day - found < YEAR_DAYS - MAX_LATE_DAYS)
-      warn?.(
+      lose(
         `${file.path} has no years, and goes from ${dayName(day)} to ${dayName(found)}, ` +
-          `which was read as in the ${isNextYear ? 'next' : 'same'} year`
+          `which reads as in the ${isNextYear ? 'next' : 'same'} year`,
+        'split the file there'
       )
     if (isNextYear) year++
     else if (found > day + YEAR_DAYS - MAX_LATE_DAYS) year--
@@ -194,7 +200,10 @@ function clockOf(log: Sampled, detector: LayoutDetector, zone: TimeZone, warn: W
     if (instant === undefined && !hasWarned && (fields !== undefined || detector.startsWithTime(line))) {
       hasWarned = true
       const text = JSON.stringify(line.slice(0, 60))
-      warn?.(`${file.path} has times in another format, such as ${text}; these lines stay with the line before`)
+      lose(
+        `${file.path} has times in another format, such as ${text}; these lines stay with the line before`,
+        TIME_REMEDY
+      )
     }
     return instant
   }

@@ -11,6 +11,7 @@ import {
   paramsOf,
   type ProgramFile,
   ReportedFailure,
+  requireResultsLike,
   selection,
   variable,
   warn
@@ -40,6 +41,7 @@ export async function joinEach(kind: RegExp, noun: string, assemble: (group: Gro
   const results = new Map(chunkResultFiles(selection(params)).map(it => [it.chunk, onlyFile(it, kind, noun)]))
   if ([...results.values()].every(file => file === undefined))
     throw new ReportedFailure(`no chunk wrote a ${noun}`, 'check the app, and the parameters "file" and "extension"')
+  requireResultsLike(kind, params)
   const files = cuts() ?? [undefined]
   const named = params['output'] as string | undefined
   let next = 0
@@ -47,7 +49,10 @@ export async function joinEach(kind: RegExp, noun: string, assemble: (group: Gro
     const chunks = cut === undefined ? [...results.keys()] : Array.from({ length: cut.chunks }, () => next++)
     const name = cut?.name ?? 'result'
     const empty = chunks.filter(chunk => results.get(chunk) === undefined)
-    if (empty.length > 0) warn(`${name} lacks the chunks that wrote no ${noun}: ${empty.join(', ')}`)
+    const gaps = `${name} lacks the chunks that wrote no ${noun}: ${empty.join(', ')}`
+    if (empty.length > 0 && params['gaps'] !== true)
+      throw new ReportedFailure(gaps, 'correct the app, or accept that with the parameter "gaps"')
+    if (empty.length > 0) warn(gaps)
     const [first, ...rest] = chunks.flatMap((chunk, index) => {
       const file = results.get(chunk)
       return file === undefined ? [] : [{ ...file, index }]

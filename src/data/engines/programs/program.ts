@@ -4,6 +4,7 @@ import { dirname, join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { NightshiftError } from '../../../model/errors.ts'
 import { checkRelativePath } from '../../../model/paths.ts'
+import { refuseDroppedFiles } from '../parameters.ts'
 import { WARNING_MARK, Warnings } from '../warnings.ts'
 
 // Shared helpers for sandboxed engine programs, which get the standard engine environment.
@@ -11,7 +12,7 @@ import { WARNING_MARK, Warnings } from '../warnings.ts'
 /** Prefix of the stderr line that reports a failure to the coordinator as JSON. */
 export const FAILURE_MARK = 'nightshift-failure '
 
-/** Reports a loss or a guess to the owner of the job. */
+/** Tells the owner of the job of something that changes no value. */
 export const { warn } = new Warnings(text => process.stderr.write(`${WARNING_MARK}${text}\n`))
 
 /** A fatal error that the user can fix. It is shown to the job's owner. */
@@ -144,6 +145,14 @@ export function listedResults(params: Readonly<Record<string, unknown>>, kind: R
   return chunkResultFiles(name => isSelected(name) && kind.test(name)).flatMap(({ chunk, files }) =>
     files.map(({ name, path }) => ({ name: `${name} of chunk ${chunk}`, path }))
   )
+}
+
+/** @throws NS_E_ENGINE_FAILED if results have names unlike `kind`, and the user has not said which files to take */
+export function requireResultsLike(kind: RegExp, params: Readonly<Record<string, unknown>>): void {
+  for (const { chunk, files } of chunkResultFiles(() => true)) {
+    const names = files.map(({ name }) => name)
+    refuseDroppedFiles(chunk, names, name => kind.test(name), params)
+  }
 }
 
 /**

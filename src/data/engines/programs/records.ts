@@ -10,7 +10,16 @@ import { MAX_RECORD_BYTES, readLines } from '../input/records.ts'
 import { columnNames, openTextTable, tableRows } from '../input/table.ts'
 import type { TableOptions } from '../input/table-options.ts'
 import { compactJson, jsonEntries } from '../values/json.ts'
-import { listedResults, outputPath, paramsOf, type ProgramFile, ReportedFailure, engineMain, warn } from './program.ts'
+import {
+  engineMain,
+  listedResults,
+  outputPath,
+  paramsOf,
+  type ProgramFile,
+  ReportedFailure,
+  requireResultsLike,
+  warn
+} from './program.ts'
 
 // Validates result records against a JSON Schema. Sandboxed, because patterns can cause ReDoS.
 
@@ -27,14 +36,15 @@ interface ParsedRecord extends Position {
   readonly syntaxError?: string
 }
 
+const RECORD_FILES = /\.(jsonl|ndjson|json|csv|tsv|xlsx)(\.gz|\.zst)?$/i
+
 async function schema(): Promise<void> {
   const params = paramsOf('ASSEMBLER') as { schema: object; invalid: string; output?: string }
-  const files = listedResults(params, /\.(jsonl|ndjson|json|csv|tsv|xlsx)(\.gz|\.zst)?$/i).filter(
-    ({ path }) => !isMarker(path)
-  )
+  const files = listedResults(params, RECORD_FILES).filter(({ path }) => !isMarker(path))
   const [first] = files
   if (first === undefined)
     throw new ReportedFailure('the results hold no records', 'let the app write files such as .jsonl, .json or .csv')
+  requireResultsLike(RECORD_FILES, params)
   const isTable = formatOf(first.path) !== 'jsonl'
   const check = compile(params.schema, isTable)
   const name = params.output ?? `result${isTable ? extensionOf(first.path).replace('xlsx', 'csv') : '.jsonl'}`

@@ -1,4 +1,5 @@
 import { badInput } from '../input/streams.ts'
+import type { Lose } from '../losses.ts'
 import type { Warn } from '../warnings.ts'
 import { type Decimal, parseDecimal } from './decimal.ts'
 import { type DecimalMark, scanNumber, type WrittenNumber } from './numbers.ts'
@@ -27,6 +28,7 @@ export interface ColumnOptions {
   readonly isOnlyCompared: boolean
   readonly zone: TimeZone
   readonly warn: Warn
+  readonly lose: Lose
 }
 
 /** Reads the values of a column, all by the same conventions. */
@@ -102,7 +104,7 @@ export class ColumnProfile {
 
   /** @throws NS_E_INPUT_UNREADABLE if the column does not settle an ambiguity */
   decide(): ColumnReader {
-    const { name, zone, warn, isOnlyCompared } = this.#options
+    const { name, zone, lose, isOnlyCompared } = this.#options
     // among versions, addresses or part numbers, a few look like dates or amounts by chance
     if (
       isOnlyCompared &&
@@ -116,7 +118,11 @@ export class ColumnProfile {
         `the column "${name}" mixes the number ${this.#typed} and text with decimal commas`,
         'store all its values as numbers, and set no "format" for it'
       )
-    if (this.units.size > 1) warn(`the column "${name}" mixes ${[...this.units].join(' and ')}; the units are ignored`)
+    if (this.units.size > 1)
+      lose(
+        `the column "${name}" mixes ${[...this.units].join(' and ')}; the units are ignored`,
+        'convert its values to one unit, or set "format" to "text"'
+      )
     return {
       mark,
       hasNumbers: this.#counts.numbers > 0,
@@ -208,7 +214,7 @@ export class ColumnProfile {
   }
 
   #order(): DateOrder {
-    const { name, warn } = this.#options
+    const { name, warn, lose } = this.#options
     const orders = this.#orders
     const { example, readings, exampleText } = orders
     if (example === undefined) return 'dmy'
@@ -226,13 +232,14 @@ export class ColumnProfile {
           ? spanOf(rival) < spanOf(best)
           : example.mark !== '.' && Number(example.a) !== Number(example.b)
       )
+    const remedy = `set "format" to ${readings.map(({ order }) => orders.formatFor(order)).join(' or ')}`
     if (rivals.length > 0)
-      throw badInput(
-        `the order of day, month and year in the column "${name}" is ambiguous: "${exampleText}"`,
-        `set "format" to ${readings.map(({ order }) => orders.formatFor(order)).join(' or ')}`
-      )
-    if (example.c?.length === 2 && readings.length > 1)
-      warn(`dates in the column "${name}" were read as ${orders.formatFor(best.order)}; "format" sets another order`)
+      throw badInput(`the order of day, month and year in the column "${name}" is ambiguous: "${exampleText}"`, remedy)
+    if (example.c?.length !== 2 || readings.length === 1) return best.order
+    const guess = `dates in the column "${name}" seem to be ${orders.formatFor(best.order)}, but fit another order too`
+    // only dates with dots have a convention
+    if (example.mark === '.' && best.order === 'dmy') warn(`${guess}; ${remedy}`)
+    else lose(guess, remedy)
     return best.order
   }
 }

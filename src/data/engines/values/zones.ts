@@ -1,5 +1,5 @@
 import { NightshiftError } from '../../../model/errors.ts'
-import type { Warn } from '../warnings.ts'
+import type { Lose } from '../losses.ts'
 
 export const DAY_SECONDS = 86_400
 
@@ -34,14 +34,14 @@ export class TimeZone {
   readonly #fixedOffset: number | undefined
   readonly #formatter: Intl.DateTimeFormat | undefined
   readonly #isDefault: boolean
-  readonly #warn: Warn | undefined
+  readonly #lose: Lose | undefined
   readonly #slots = new Map<number, number>()
   readonly #written = new Map<string, number>()
 
   /** @param name an IANA name or an offset; UTC if not given */
-  constructor(name?: string, warn?: Warn) {
+  constructor(name?: string, lose?: Lose) {
+    this.#lose = lose
     this.#isDefault = name === undefined
-    this.#warn = warn
     try {
       if (name === undefined || new RegExp(`^(?:${OFFSET})$`).test(name)) this.#fixedOffset = offsetOf(name ?? 'Z')
       else this.#formatter = new Intl.DateTimeFormat('en', { timeZone: name, timeZoneName: 'longOffset' })
@@ -67,7 +67,10 @@ export class TimeZone {
   #learn(zone: string): number {
     const offset = offsetOf(zone)
     if (AMBIGUOUS.has(zone))
-      this.#warn?.(`${zone} names several zones, and was read as ${offset / 3600} h from UTC; "timezone" sets another`)
+      this.#lose?.(
+        `${zone} names several zones, and reads as ${offset / 3600} h from UTC`,
+        'set "timezone" to the right one'
+      )
     this.#written.set(zone, offset)
     return offset
   }

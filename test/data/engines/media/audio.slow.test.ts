@@ -4,6 +4,7 @@ import { expect, it } from 'vitest'
 import { folder } from '../../../support/folder.ts'
 import { FULL, TEST_SEED } from '../../../support/full.ts'
 import { convertTo, copyAs, ffmpeg, useEngines } from './support.ts'
+import { refusedThenLossy } from '../support.ts'
 
 const engines = useEngines()
 
@@ -77,7 +78,8 @@ it('removes an overlap that is longer than a piece, and keeps 24 bits', async ()
 
 it('keeps tags and cover art, and names a track that it leaves out', async () => {
   const cover = '-f lavfi -i color=s=16x16:d=0.04 -map 0 -map 0 -map 1 -c:v png -disposition:v attached_pic'
-  const cut = await engines.cut('audio-time', await recording('a.m4a', `${cover} -metadata title=Talk`), { every: 2 })
+  const dir = await recording('a.m4a', `${cover} -metadata title=Talk`)
+  const cut = await refusedThenLossy(async more => await engines.cut('audio-time', dir, { every: 2, ...more }))
   expect(cut.warnings).toEqual([expect.stringContaining('track 1')])
   const { out } = await engines.join('audio', cut, copyAs())
   const listed = ffmpeg(out, '-show_entries stream=codec_name:format_tags=title -of csv=p=0 a.m4a', 'ffprobe')
@@ -86,9 +88,12 @@ it('keeps tags and cover art, and names a track that it leaves out', async () =>
 
 it('skips an empty result, and gives inputs with the same stem an output each', async () => {
   const cut = await engines.cut('audio-time', await recording('a.aiff', 'a.wav'), { every: 2 })
-  const { out, names, warnings } = await engines.join('audio', cut, (chunk, _, i) => ({
-    'p.wav': i === 3 ? Buffer.of() : chunk
-  }))
+  const { out, names, warnings } = await engines.join(
+    'audio',
+    cut,
+    (chunk, _, i) => ({ 'p.wav': i === 3 ? Buffer.of() : chunk }),
+    { gaps: true }
+  )
   expect(names.map(name => decoded(out, name).samples / 48_000)).toEqual([expect.closeTo(2, 0.5), 3.5])
   expect(warnings).toHaveLength(2)
 })

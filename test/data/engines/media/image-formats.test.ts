@@ -104,7 +104,8 @@ it('unites tiles of different formats, and warns of a missing one and of a lossy
   const app = async (_: Buffer, __: string, i: number) => ({
     'p.png': (await tiles[i]?.png().toBuffer()) ?? Buffer.of()
   })
-  const { out, warnings } = await engines.join('mosaic', cut, app)
+  await expect(engines.join('mosaic', cut, app)).rejects.toMatchObject({ remedy: expect.stringContaining('"gaps"') })
+  const { out, warnings } = await engines.join('mosaic', cut, app, { gaps: true })
   const pixels = await sharp(join(out, 'a.png')).raw().toBuffer()
   expect(pixels.toString('hex')).toBe(['ffffffff', '10203080', '00000000'].map(it => it.repeat(16)).join(''))
   expect(warnings).toHaveLength(1)

@@ -6,6 +6,7 @@ import { asNightshiftError } from '../../../../src/model/errors.ts'
 import { folder } from '../../../support/folder.ts'
 import { copyAs, useEngines } from './support.ts'
 import { TEST_SEED } from '../../../support/full.ts'
+import { refusedThenLossy } from '../support.ts'
 
 const COUNT = 144
 const engines = useEngines()
@@ -82,12 +83,13 @@ it('refuses a truncated raster, and names the size of one that is too large', as
     })
 })
 
-it('warns of each file with a damaged tile', async () => {
+it('refuses a damaged tile, or warns of each file that has one', async () => {
   const names = filesLike(/^plain.*-zlib-\w+-16-/).slice(0, 6)
   const damaged = names.map(name => {
     const bytes = readFileSync(join(dir, name))
     return [name, bytes.fill(0xff, bytes.length - 12)] as const
   })
-  const { warnings } = await engines.cut('tiles', await folder(Object.fromEntries(damaged)), { size: 24 })
+  const input = await folder(Object.fromEntries(damaged))
+  const { warnings } = await refusedThenLossy(async more => await engines.cut('tiles', input, { size: 24, ...more }))
   expect(names.filter(name => warnings.some(text => text.includes(name)))).toHaveLength(6)
 })

@@ -8,6 +8,7 @@ import { type PacketTiming, scan } from '../../../../src/data/engines/programs/m
 import { folder } from '../../../support/folder.ts'
 import { FULL, TEST_SEED } from '../../../support/full.ts'
 import { convertTo, copyAs, ffmpeg, useEngines } from './support.ts'
+import { refusedThenLossy } from '../support.ts'
 
 const engines = useEngines()
 
@@ -141,7 +142,8 @@ it('leaves out what an edit list trims from the end', async () => {
 
 it('joins pieces that the app sped up without gaps, and warns of the sound', async () => {
   const cut = await engines.cut('video-time', await film('a.mp4', ['']), { every: 2 }, ['a.mp4'])
-  const { out, warnings } = await engines.join('video', cut, convertTo('.mp4', '-an -vf setpts=PTS/2 -r 50'))
+  const faster = convertTo('.mp4', '-an -vf setpts=PTS/2 -r 50')
+  const { out, warnings } = await refusedThenLossy(async more => await engines.join('video', cut, faster, { ...more }))
   expect(played(out, 'a.mp4').times.at(-1)).toBeCloseTo(1.98, 1)
   expect(warnings).toHaveLength(1)
 })
@@ -167,9 +169,12 @@ it.each<[string, readonly [string, string?], boolean]>([
   expect(indexedPackets(file.path, (await probeVideo(file)).video)).toEqual(isRead ? packets : undefined)
 })
 
-it('warns when the results lack the audio before the first frame', async () => {
+it('refuses results that lack the audio before the first frame', async () => {
   const cut = await engines.cut('video-time', await film('late.mp4'), { every: 2 }, ['late.mp4'])
   expect((await engines.join('video', cut, copyAs(), { sound: 'results' })).warnings).toEqual([])
-  const { warnings } = await engines.join('video', cut, TRANSCODE, { sound: 'results' })
-  expect(warnings).toEqual([expect.stringContaining('sound=source')])
+  const { warnings } = await refusedThenLossy(
+    async more => await engines.join('video', cut, TRANSCODE, { sound: 'results', ...more }),
+    'sound'
+  )
+  expect(warnings).toHaveLength(1)
 })

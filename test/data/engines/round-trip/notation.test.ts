@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { sourceOf, texts, warnings } from '../support.ts'
+import { sourceOf, texts, warnings, refusedThenLossy } from '../support.ts'
 import { runTables } from '../table-program.ts'
 
 describe.each([
@@ -61,10 +61,10 @@ describe('numbers in several files', () => {
   })
 })
 
-it('warns that directories give text tables no column', async () => {
+it('refuses text tables that lack the column of their directory', async () => {
   const files = { 'year=2025/id=1/a.csv': 'id\n1\n', 'year=2026/id=2/a.csv': 'id\n2\n' }
-  await texts('rows', sourceOf(files))
-  const keyed = await runTables('key', files, { column: 'id' })
+  await refusedThenLossy(async more => await texts('rows', sourceOf(files), { ...more }))
+  const keyed = await refusedThenLossy(async more => await runTables('key', files, { column: 'id', ...more }))
   for (const found of [warnings, keyed.warnings])
     expect([...new Set(found)]).toEqual([expect.stringContaining('"year"')])
 })

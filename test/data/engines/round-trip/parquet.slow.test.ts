@@ -5,6 +5,7 @@ import { folder } from '../../../support/folder.ts'
 import { runTables } from '../table-program.ts'
 import { type ArrowTable, fixture, python, readByArrow, unchanged } from './oracles.ts'
 import { TEST_SEED } from '../../../support/full.ts'
+import { refusedThenLossy } from '../support.ts'
 
 let samples: Record<string, Buffer>
 let wide: ArrowTable
@@ -98,11 +99,9 @@ describe('partition directories', () => {
     expect(cuts.flatMap(({ warnings }) => warnings)).toEqual([])
   })
 
-  it('yield to a stored column, with a warning', async () => {
-    const { bytes, warnings } = await runTables(
-      'key',
-      { 'date=2026-01-31/p.parquet': sample('dated') },
-      { column: 'id' }
+  it('yield to a stored column only if that loss is accepted', async () => {
+    const { bytes, warnings } = await refusedThenLossy(
+      async more => await runTables('key', { 'date=2026-01-31/p.parquet': sample('dated') }, { column: 'id', ...more })
     )
     const [stored, chunk] = await readByArrow([sample('dated'), ...bytes])
     expect(chunk).toEqual(stored)

@@ -1,7 +1,7 @@
 import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { seeded } from '../saved-forms.ts'
-import { sourceOf, texts, warnings } from '../support.ts'
+import { sourceOf, texts, warnings, refusedThenLossy } from '../support.ts'
 
 const wrapped = (text: string, width: number): string =>
   (text.match(new RegExp(`.{1,${width}}`, 'g')) ?? ['']).join('\n')
@@ -46,7 +46,7 @@ it('counts lines unless the format is named', async () => {
   expect(await linesOf({ count: 6000, format: 'fastq' })).toEqual([24_000, 16_000])
   await texts('lines', source, { count: 20_000 })
   expect(warnings).toEqual([])
-  await texts('lines', source, { size: 100_000 })
+  await refusedThenLossy(async more => await texts('lines', source, { size: 100_000, ...more }), 'format')
   expect(warnings).toEqual([expect.stringContaining('a.fq')])
 })
 

@@ -5,7 +5,7 @@ import { expect, it } from 'vitest'
 import { withTreeDetails } from '../../../../src/data/engines/tree-details.ts'
 import { openSource } from '../../../../src/data/sources/input-files.ts'
 import { folder } from '../../../support/folder.ts'
-import { assemble, partition, warnings } from '../support.ts'
+import { assemble, partition, warnings, refusedThenLossy } from '../support.ts'
 
 async function tree(): Promise<string> {
   const dir = await folder({ 'bin/run': 'x', 'bin/note': 'y' })
@@ -41,6 +41,7 @@ it('writes no link of a result, and names it', async () => {
   const dir = await tree()
   await link(join(dir, 'bin/run'), join(dir, 'bin/twin'))
   const archive = execFileSync('tar', ['cf', '-', '--sort=name', '-C', dir, './bin', './tools', './var'])
-  expect(Object.keys(await assemble('code', [{ 'p.tar': archive }]))).toEqual(['bin/note', 'bin/run'])
+  const written = await refusedThenLossy(async more => await assemble('code', [{ 'p.tar': archive }], { ...more }))
+  expect(Object.keys(written)).toEqual(['bin/note', 'bin/run'])
   expect(warnings).toEqual([expect.stringMatching(/: bin\/twin, tools$/), expect.stringMatching(/: var\/empty$/)])
 })

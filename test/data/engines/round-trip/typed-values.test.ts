@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeAll, expect, it } from 'vitest'
 import { folder } from '../../../support/folder.ts'
-import { sourceOf, texts, warnings } from '../support.ts'
+import { sourceOf, texts, warnings, refusedThenLossy } from '../support.ts'
 import { runTables } from '../table-program.ts'
 import { python, readByPapa, unchanged } from './oracles.ts'
 
@@ -47,8 +47,8 @@ it("keeps a sheet's columns when its cells hold other delimiters", async () => {
   expect((await runTables('key', byRow, { column: 'id' })).texts).toHaveLength(2)
 })
 
-it('names a formula for which its writer stored 0', async () => {
-  await cutRows('formulas.xlsx')
+it('refuses a formula for which its writer stored 0', async () => {
+  await refusedThenLossy(async more => await texts('rows', sourceOf(files('formulas.xlsx'), 4096), { ...more }))
   expect(warnings).toEqual([expect.stringContaining('C2')])
 })
 
@@ -62,8 +62,9 @@ it('writes valid JSON, and names the unit of a duration', async () => {
     expect(run).toMatchObject({ texts: [lines['a.jsonl']], warnings: [expect.stringContaining('NaN')] })
 })
 
-it('sorts full-width digits as numbers, and warns of other digits', async () => {
-  const result = await runTables('sorted', { 'a.csv': 'v\n25000.1\n١٢\n１２００．５\n3\n' }, { by: 'v' })
+it('sorts full-width digits as numbers, and refuses other digits', async () => {
+  const table = { 'a.csv': 'v\n25000.1\n١٢\n１２００．５\n3\n' }
+  const result = await refusedThenLossy(async more => await runTables('sorted', table, { by: 'v', ...more }), 'format')
   expect(result.texts).toEqual(['v\n3\n１２００．５\n25000.1\n١٢\n'])
   expect(result.warnings).toEqual([expect.stringContaining('١٢')])
 })

@@ -2,11 +2,11 @@ import { Readable } from 'node:stream'
 import { expect, it } from 'vitest'
 import { zipArchive } from '../../../../src/data/engines/archives.ts'
 import { bytesOf } from '../../../support/bytes.ts'
-import { sourceOf, texts, warnings } from '../support.ts'
+import { sourceOf, texts, warnings, refusedThenLossy } from '../support.ts'
 import { fixture } from './oracles.ts'
 
-const csvOf = async (bytes: Buffer): Promise<string> =>
-  (await texts('rows', sourceOf({ 'a.xlsx': bytes }, 4096), { header: false })).join('')
+const csvOf = async (bytes: Buffer, params = {}): Promise<string> =>
+  (await texts('rows', sourceOf({ 'a.xlsx': bytes }, 4096), { header: false, ...params })).join('')
 
 /** A workbook as small writers make it: with namespace prefixes, an absolute target and no cell references. */
 async function workbook(rows: string, properties = ''): Promise<Buffer> {
@@ -54,7 +54,7 @@ it('reads a time of day in the 1904 system', async () => {
 
 it('names the first cell without a value', async () => {
   const cells = '<row><c t="str"><f>""</f><v/></c><c><f>1+1</f></c><c t="e"><v>#N/A</v></c><c><v>1</v></c></row>'
-  expect(await csvOf(await workbook(cells))).toBe(',,,1\n')
+  expect(await refusedThenLossy(async params => await csvOf(await workbook(cells), params))).toBe(',,,1\n')
   expect(warnings).toEqual([expect.stringContaining('B1')])
 })
 
@@ -74,7 +74,7 @@ it.each(['<row><c t="s"><v>9</v></c></row>', '<row r="9999999"><c><v>1</v></c></
   }
 )
 
-it('reads the first visible sheet, and a hidden one only by name', async () => {
+it('reads one of several filled sheets, or a hidden one, only by name', async () => {
   async function withSheets(states: readonly string[]): Promise<Buffer> {
     const sheets = states.map((state, i) => `<sheet name="s${i}" state="${state}" r:id="${i}"/>`).join('')
     const links = states.map((_, i) => `<Relationship Id="${i}" Type="urn:x/worksheet" Target="${i}.xml"/>`).join('')
@@ -89,7 +89,11 @@ it('reads the first visible sheet, and a hidden one only by name', async () => {
     const entries = parts.map(([path = '', xml = '']) => ({ path, open: () => Readable.from([Buffer.from(xml)]) }))
     return await bytesOf(zipArchive(entries, { compress: true, signal: new AbortController().signal }))
   }
-  expect(await csvOf(await withSheets(['hidden', 'veryHidden', 'visible']))).toBe('2\n')
+  const two = await withSheets(['visible', 'visible'])
+  await expect(csvOf(two)).rejects.toMatchObject({ remedy: expect.stringContaining('"sheet"') })
+  expect(await csvOf(two, { sheet: 2 })).toBe('1\n')
+  const three = await withSheets(['hidden', 'veryHidden', 'visible'])
+  expect(await refusedThenLossy(async params => await csvOf(three, params), 'sheet')).toBe('2\n')
   const hidden = await withSheets(['hidden'])
   await expect(csvOf(hidden)).rejects.toMatchObject({ code: 'NS_E_INPUT_UNREADABLE' })
   expect(await texts('rows', sourceOf({ 'a.xlsx': hidden }, 4096), { header: false, sheet: 's0' })).toEqual(['0\n'])

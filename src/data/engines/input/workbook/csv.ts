@@ -7,6 +7,7 @@ import type { TableOptions } from '../table-options.ts'
 import { Archive } from './archive.ts'
 import { CellSpelling, headerRecord } from './spelling.ts'
 import { type SheetCell, cellsOfSheet, openWorkbook, referenceOf, type Sheet, type Workbook } from './workbook.ts'
+import { lossHandler } from '../../losses.ts'
 
 /** The packed file and its shared strings are held in memory, so its size is limited, packed and unpacked. */
 const MAX_WORKBOOK_BYTES = LIMITS.workbookMiB * 1024 ** 2
@@ -16,6 +17,7 @@ const MAX_FIELDS_PER_VALUE = 100
 /** One shared string can fill any number of cells. */
 const MAX_TEXT_CHARS = 16 * MAX_WORKBOOK_BYTES
 const PIECE_CHARS = 64 * 1024
+const RECALCULATE = 'recalculate and save it in a spreadsheet program'
 
 /** One sheet of an xlsx file as CSV: stored values rather than their display formats, and dates in ISO 8601. */
 export async function* workbookAsCsv(source: Bytes, file: string, options: TableOptions): Bytes {
@@ -34,6 +36,11 @@ export async function* workbookAsCsv(source: Bytes, file: string, options: Table
     if (sheet === undefined) return
     const spelling = new CellSpelling()
     const width = await widthOf(cellsOfSheet(workbook, sheet), spelling, file, options)
+    if (spelling.placeholder !== undefined)
+      lossHandler(options, options.warn)(
+        `${file} has formulas that seem uncalculated, first ${referenceOf(spelling.placeholder)}; they read as 0`,
+        RECALCULATE
+      )
     for (const doubt of spelling.doubts()) options.warn?.(`${file} ${doubt}`)
     yield* linesOf(cellsOfSheet(workbook, sheet), width, spelling)
   } catch (error) {
@@ -45,11 +52,8 @@ export async function* workbookAsCsv(source: Bytes, file: string, options: Table
   }
 }
 
-async function selectSheet(
-  workbook: Workbook,
-  file: string,
-  { sheet, warn }: TableOptions
-): Promise<Sheet | undefined> {
+async function selectSheet(workbook: Workbook, file: string, options: TableOptions): Promise<Sheet | undefined> {
+  const { sheet } = options
   const { sheets } = workbook
   const names = sheets.map(({ name }) => name)
   if (sheet !== undefined) {
@@ -66,7 +70,11 @@ async function selectSheet(
     if (first === undefined && each.isHidden)
       throw badInput(`${file} has values only in hidden sheets`, `to read one, set "sheet" to ${each.name}`)
     if (first !== undefined) {
-      warn?.(`${file} has the sheets ${names.join(', ')}; only ${first.name} was read ("sheet" selects another)`)
+      lossHandler(options, options.warn)(
+        `${file} has values in several sheets, so reading ${first.name} leaves out ${each.name}`,
+        'save the one to read as a file of its own',
+        `set "sheet" to one of ${names.join(', ')}`
+      )
       break
     }
     first = each
@@ -82,7 +90,7 @@ async function hasValues(batches: Cells): Promise<boolean> {
 }
 
 /** A first pass over a sheet, since writers state its size wrongly or not at all. It also bounds the CSV's size. */
-async function widthOf(batches: Cells, spelling: CellSpelling, file: string, { warn }: TableOptions): Promise<number> {
+async function widthOf(batches: Cells, spelling: CellSpelling, file: string, options: TableOptions): Promise<number> {
   let rightmost: SheetCell | undefined
   let unread: SheetCell | undefined
   let [values, chars, height] = [0, 0, 0]
@@ -99,9 +107,10 @@ async function widthOf(batches: Cells, spelling: CellSpelling, file: string, { w
       height = cell.row + 1
     }
   if (unread !== undefined)
-    warn?.(
+    lossHandler(options, options.warn)(
       `${file} has cells with an error such as #N/A or with an uncalculated formula, ` +
-        `first ${referenceOf(unread)}; they are read as empty`
+        `first ${referenceOf(unread)}; they read as empty`,
+      `correct them, then ${RECALCULATE}`
     )
   if (rightmost === undefined) return 0
   const width = rightmost.column + 1

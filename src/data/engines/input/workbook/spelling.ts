@@ -13,11 +13,12 @@ export class CellSpelling {
   /** by column, the first text that suggests decimal commas */
   readonly #commaTexts = new Map<number, SheetCell>()
   readonly #ambiguousColumns = new Set<number>()
-  #placeholder: SheetCell | undefined
+  /** the first formula whose stored 0 seems to stand in for its result */
+  placeholder: SheetCell | undefined
 
   learn(cell: SheetCell): void {
     const { column, text, isNumber, isPlaceholder } = cell
-    if (isPlaceholder) this.#placeholder ??= cell
+    if (isPlaceholder) this.placeholder ??= cell
     if (isNumber) {
       if (AMBIGUOUS_NUMBER.test(text)) this.#ambiguousColumns.add(column)
     } else if (!this.#commaTexts.has(column) && /,|\.\d+\./.test(text) && scanNumber(text.trim())?.[','] !== undefined)
@@ -26,11 +27,6 @@ export class CellSpelling {
 
   /** Each completes a sentence that starts with the file's name. */
   *doubts(): Iterable<string> {
-    if (this.#placeholder !== undefined)
-      yield (
-        `has formulas that seem uncalculated, first ${referenceOf(this.#placeholder)}; they are read as 0 ` +
-        'until you recalculate and save it in a spreadsheet program'
-      )
     for (const [column, cell] of this.#commaTexts)
       if (this.#ambiguousColumns.has(column))
         yield `has the text "${cell.text}" in ${referenceOf(cell)}, among number cells; convert it to a number`

@@ -2,7 +2,8 @@ import { mkdir, readFile, rename } from 'node:fs/promises'
 import { join } from 'node:path'
 import { parseSeconds } from '../../quantities.ts'
 import { withScratch } from '../joining.ts'
-import { type Chunks, paramsOf, type ProgramFile, warn } from '../program.ts'
+import { lose } from '../lose.ts'
+import { type Chunks, paramsOf, type ProgramFile } from '../program.ts'
 import { copyCodec, sampleType } from './codecs.ts'
 import { batches, cutList, ffmpeg, inputs, local, probeAudio, type Stream, trackName } from './ffmpeg.ts'
 import { cutsAtSilence, silences } from './silence.ts'
@@ -40,7 +41,11 @@ export async function audioSilence(file: ProgramFile, chunks: Chunks): Promise<A
 async function firstTrack(file: ProgramFile): ReturnType<typeof probeAudio> {
   const media = await probeAudio(file)
   const others = media.streams.filter(stream => stream.codec_type === 'audio' && stream !== media.track)
-  if (others.length > 0) warn(`${file.name}: only one audio track is cut, not ${others.map(trackName).join(', ')}`)
+  if (others.length > 0)
+    lose(
+      `${file.name}: only one audio track is cut, not ${others.map(trackName).join(', ')}`,
+      'save each track as a file of its own'
+    )
   return media
 }
 

@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto'
 import { copyFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Group, Piece } from '../joining.ts'
+import { lose } from '../lose.ts'
 import { type ProgramFile, warn } from '../program.ts'
 import type { AudioNotes, AudioSpan } from './audio-cut.ts'
 import { formatExtension, isLossless, isQuickTime, losslessCodec, type SampleType, sampleType } from './codecs.ts'
@@ -128,7 +129,7 @@ function bitRateOf(pieces: readonly Scan[]): number {
 function encoderFor(output: ProgramFile, codec: string, type: SampleType, bitRate: number): readonly string[] {
   const lossless = codec === 'alac' && isQuickTime(output.path) ? codec : losslessCodec(output.path, type)
   if (lossless === 'flac' && type !== 's16' && type !== 's24')
-    warn(`${output.name} holds 24 bits, fewer than the results have; an "output" that ends in .wav keeps all`)
+    lose(`${output.name} holds 24 bits, fewer than the results have`, 'let "output" end in .wav')
   if (lossless !== undefined) return ['-c:0', lossless]
   warn(`${output.name} is encoded again, with some loss; an "output" that ends in .flac avoids that`)
   if (!holds(output.path, codec)) return []

@@ -1,5 +1,6 @@
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { lose } from '../lose.ts'
 import { type ProgramFile, ReportedFailure, warn } from '../program.ts'
 import { copyCodec, formatExtension, isLossless, isQuickTime, losslessCodec, sampleType } from './codecs.ts'
 import { ffmpeg, local, type Stream, trackName } from './ffmpeg.ts'
@@ -61,11 +62,12 @@ export async function mux(output: ProgramFile, main: readonly string[], tracks: 
       if (codec === undefined && (await write([{ ...track, codec: candidate }], '-frames:0', '5')) === undefined)
         codec = candidate
     if (codec !== undefined) kept.push({ ...track, codec })
-    if (codec !== copyCodec(track.stream))
-      warn(
-        `${output.name} cannot hold ${trackName(track.stream)}, which is ` +
-          `${codec === undefined ? 'left out' : `converted to ${codec}`}; "output" can name another format`
-      )
+    if (codec === copyCodec(track.stream)) continue
+    const outcome = codec === undefined ? 'left out' : `converted to ${codec}`
+    const change = `${output.name} cannot hold ${trackName(track.stream)}, which is ${outcome}`
+    // cameras add tracks of time codes and sensor data
+    if (codec === undefined && track.stream.codec_type !== 'data') lose(change, 'name another format in "output"')
+    else warn(`${change}; "output" can name another format`)
   }
   const failure = await write(kept)
   if (failure !== undefined)

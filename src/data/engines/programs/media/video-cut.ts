@@ -2,6 +2,7 @@ import { rename } from 'node:fs/promises'
 import { join } from 'node:path'
 import { parseSeconds } from '../../quantities.ts'
 import { withScratch } from '../joining.ts'
+import { lose } from '../lose.ts'
 import { call, type Chunks, filesBelow, paramsOf, type ProgramFile, ReportedFailure, warn } from '../program.ts'
 import { copyCodec } from './codecs.ts'
 import { cutList, ffmpeg, inputs, local, probeVideo, trackName } from './ffmpeg.ts'
@@ -130,7 +131,11 @@ async function split(video: Video, cuts: ReadonlySet<PacketTiming>, chunks: Chun
     return [times[0] ?? 0, times.at(-1) ?? 0]
   })
   const shown = packets.filter(({ pts }, i) => i < length && pts > (spans.at(-1)?.[1] ?? 0)).length
-  if (shown > 0) warn(`${name}: ${shown} frames that were trimmed from its end stay, as earlier frames refer to them`)
+  if (shown > 0)
+    lose(
+      `${name}: ${shown} frames that were trimmed from its end stay, as earlier frames refer to them`,
+      'set "reencode" to true'
+    )
   // Matroska has no negative times, and ffmpeg 4 would shift only the frames after the first such packet
   const audioStarts = containerFor(video) === 'matroska' ? video.audio.map(it => Number(it.start_time ?? Infinity)) : []
   const zero = Math.min(spans[0]?.[0] ?? 0, ...audioStarts)

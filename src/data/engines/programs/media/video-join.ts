@@ -1,5 +1,6 @@
 import { join } from 'node:path'
 import type { Group, Piece } from '../joining.ts'
+import { lose } from '../lose.ts'
 import { paramsOf, ReportedFailure, warn } from '../program.ts'
 import { isQuickTime } from './codecs.ts'
 import { batches, ffmpeg, inputs, local, type Media, probe, probeVideo, type Stream } from './ffmpeg.ts'
@@ -24,12 +25,14 @@ export async function joinVideo(group: Group): Promise<void> {
   const tracks = chooseTracks(result, source, String(sound))
   const { starts, drift } = place(pieces, frameSpans)
   if (drift > MAX_DRIFT_SECONDS && tracks.some(({ input }) => input === 1))
-    warn(
+    lose(
       `${output.name}: the app changed the length of pieces, so tracks from the input are up to ` +
-        `${drift.toFixed(1)} s out of sync; sound=results takes the app's audio`
+        `${drift.toFixed(1)} s out of sync`,
+      'set "sound" to results to take the audio of the app'
     )
   const hidden = pieces.slice(isQuickTime(output.path) ? 1 : 0).reduce((sum, piece) => sum + piece.hidden, 0)
-  if (hidden > 0) warn(`${output.name} shows ${hidden} frames that were trimmed without encoding`)
+  if (hidden > 0)
+    lose(`${output.name} shows ${hidden} frames that were trimmed without encoding`, 'let "output" end in .mp4 or .mov')
   const origin = source?.origin ?? 0
   const placed = pieces.map(({ path, fileStart, first }, i) => ({
     path,
@@ -48,7 +51,7 @@ export async function joinVideo(group: Group): Promise<void> {
   if (sound !== 'results' || audioLead(source) <= MAX_PRIMING_SECONDS) return
   const lost = audioLead(source) - audioLead(written)
   if (lost > MAX_PRIMING_SECONDS)
-    warn(`${output.name} lacks ${lost.toFixed(2)} s of audio before the first frame; sound=source keeps it`)
+    lose(`${output.name} lacks ${lost.toFixed(2)} s of audio before the first frame`, 'set "sound" to source')
 }
 
 /** Seconds by which the audio starts before the video. */

@@ -42,7 +42,7 @@ export async function joinMosaic(group: Group): Promise<void> {
       const piece = results.get(index++)
       if (piece !== undefined) tiles.push({ ...cell, page: await Page.open(piece) })
     }
-    tiles.find(({ page }) => page.changes.length > 0)?.page.warnOfChanges()
+    tiles.find(({ page }) => page.changes.length > 0)?.page.reportChanges()
     const original = number === 0 ? first : await Page.open(source, number)
     pages.push(await planPage(original, tags[number]?.tags ?? new Map(), tiles, grid, scratch))
   }

@@ -2,6 +2,7 @@ import { closeSync, mkdtempSync, openSync, readFileSync, readSync, unlinkSync } 
 import { join } from 'node:path'
 import sharp, { type Metadata, type Sharp } from 'sharp'
 import { withScratch } from '../joining.ts'
+import { lose } from '../lose.ts'
 import { type ProgramFile, ReportedFailure, warn } from '../program.ts'
 import { extractBand, interleaved, type PixelReader } from './bands.ts'
 import { convert, pixelBytes, type PixelFormat, SAMPLES, type Size } from './pixels.ts'
@@ -9,6 +10,7 @@ import { INTERPRETATION, isLayoutTag } from './tags.ts'
 import { TiffLayout } from './tiff-layout.ts'
 import { numbersOf, readTags, type Resolution, TAG, type TiffPage, writeTiff } from './tiff.ts'
 import { withRandomAccess } from '../read-at.ts'
+import { NightshiftError } from '../../../../model/errors.ts'
 
 /** Images are read in strips, so this bounds time, not memory. */
 const MAX_PIXELS = 10_000_000_000
@@ -47,7 +49,8 @@ export class Page {
         `${file.name} has ${metadata.width} × ${metadata.height} pixels, more than ${MAX_PIXELS / 1e9} gigapixels`,
         'crop it into several files'
       )
-    if (model === undefined) warn(`${file.name} is converted from the colour space ${space} to 8-bit sRGB`)
+    if (model === undefined)
+      lose(`${file.name} is converted from the colour space ${space} to 8-bit sRGB`, 'convert it to RGB first')
     this.file = file
     this.metadata = metadata
     this.size = autoOrient
@@ -77,10 +80,10 @@ export class Page {
     return isPalette || bitsPerSample % 8 === 0 ? [] : [`its ${bitsPerSample}-bit samples are scaled to another type`]
   }
 
-  warnOfChanges(): void {
+  reportChanges(): void {
     const { changes, file, layout } = this
     const remedy = layout?.conversion(file.name) ?? 'save them as a grey or RGB PNG of 8 or 16 bits'
-    if (changes.length > 0) warn(`${file.name}: ${changes.join('; ')}. To keep the values, ${remedy}`)
+    if (changes.length > 0) lose(`${file.name}: ${changes.join('; ')}`, `to keep the values, ${remedy}`)
   }
 
   /** Runs a pipeline that starts with this page. It may run twice, and leaves files in `scratch`. */
@@ -94,7 +97,10 @@ export class Page {
         return await finish(this.#pipeline(path, 'warning'))
       } catch (error) {
         if (!layout.hasDecoder) throw error
-        warn(`${file.name} may be damaged, and tiles that cannot be read become 0: ${causeOf(error)}`)
+        lose(
+          `${file.name} may be damaged, and tiles that cannot be read become 0: ${causeOf(error)}`,
+          'copy or write it again'
+        )
       }
     return await finish(this.#pipeline(path, 'error'))
   }
@@ -221,7 +227,7 @@ export async function reading<T>(page: Pick<Page, 'file' | 'layout'>, work: () =
   try {
     return await work()
   } catch (error) {
-    if (error instanceof ReportedFailure) throw error
+    if (error instanceof ReportedFailure || error instanceof NightshiftError) throw error
     const { layout } = page
     const { name } = page.file
     const cause = causeOf(error)

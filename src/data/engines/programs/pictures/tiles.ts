@@ -2,6 +2,7 @@ import { renameSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Sharp } from 'sharp'
 import { withScratch } from '../joining.ts'
+import { lose } from '../lose.ts'
 import { type Chunks, paramsOf, type ProgramFile, warn } from '../program.ts'
 import { headOf, Page, reading } from './page.ts'
 import { type Area, fitsPng, type Size } from './pixels.ts'
@@ -34,11 +35,11 @@ export function* cellsOf(page: Size, { size, overlap }: Grid): Iterable<Cell> {
 export async function cutTiles(file: ProgramFile, chunks: Chunks): Promise<Grid> {
   const { size, overlap } = paramsOf('PARTITIONER') as Grid
   const first = await Page.open(file)
-  warnOfLosses(first)
+  reportLosses(first)
   const pages: Size[] = []
   for (let number = 0; number < (first.metadata.pages ?? 1); number++) {
     const page = number === 0 ? first : await Page.open(file, number)
-    page.warnOfChanges()
+    page.reportChanges()
     const cut = fitsPng(page.format) ? cutToPng : cutToTiff
     await withScratch(async dir => await cut(page, { size, overlap }, chunks, dir), chunks.work('tiles'))
     pages.push(page.size)
@@ -64,9 +65,9 @@ async function cutToTiff(page: Page, grid: Grid, chunks: Chunks, dir: string): P
 }
 
 /** Names what libvips leaves out or changes as it reads. */
-function warnOfLosses({ file: { name, path }, metadata }: Page): void {
+function reportLosses({ file: { name, path }, metadata }: Page): void {
   if (metadata.format === 'png' && headOf(path, 65_536).includes('\0\0\0\x08acTL'))
-    warn(`${name} is an animated PNG, of which only the first frame is cut`)
+    lose(`${name} is an animated PNG, of which only the first frame is cut`, 'convert it to a GIF, WebP or TIFF')
   if (metadata.gainMap !== undefined) warn(`${name}: its HDR gain map is left out`)
   if ((metadata.subifds ?? 0) > 0) warn(`${name}: its sub-images, such as the levels of a pyramid, are left out`)
 }

@@ -1,6 +1,6 @@
 import { writeFileSync } from 'node:fs'
 import { dataFiles, extensionOf } from '../../input/file-names.ts'
-import { listedResults, outputPath, paramsOf, ReportedFailure, warn } from '../program.ts'
+import { listedResults, outputPath, paramsOf, ReportedFailure, requireResultsLike, warn } from '../program.ts'
 import { type Combine, combined, identityOf } from './combine.ts'
 import { DUCKDB_MEMORY_MB } from './database.ts'
 import type { OpenOptions } from './open-text.ts'
@@ -17,14 +17,18 @@ async function assemble(
   select: (session: TableSession) => Promise<string>
 ): Promise<void> {
   const params = paramsOf('ASSEMBLER')
-  // a workbook beside other tables is a report, not one of them
-  const files =
-    [TABLES, /\.xlsx$/i].map(kind => dataFiles(listedResults(params, kind))).find(({ length }) => length > 0) ?? []
+  const kind = [TABLES, /\.xlsx$/i].find(each => dataFiles(listedResults(params, each)).length > 0) ?? TABLES
+  const files = dataFiles(listedResults(params, kind))
   const first = tableFiles(files)[0] ?? files[0]
   if (first === undefined)
     throw new ReportedFailure('the results hold no table', 'let the app write files such as .csv, .jsonl or .parquet')
+  requireResultsLike(kind, params)
   const { output = `result${extensionOf(first.path).replace('xlsx', 'csv')}` } = params as { output?: string }
-  if (/\.xlsx?$/i.test(output)) warn(`${output} is no workbook: only .csv, .tsv, .jsonl and .parquet can be written`)
+  if (/\.xlsx?$/i.test(output))
+    throw new ReportedFailure(
+      `${output} cannot be written as a workbook`,
+      'let "output" end in .csv, .tsv, .jsonl or .parquet'
+    )
   const target = outputPath(output)
   const write = async (session: TableSession): Promise<void> =>
     await writeTable(session.db, { ...session.table, from: `(${await select(session)})` }, target, first.path)

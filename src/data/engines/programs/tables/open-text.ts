@@ -3,12 +3,13 @@ import { writeFile } from 'node:fs/promises'
 import { errorMessage } from '../../../../model/errors.ts'
 import { ColumnUnion, joinFields } from '../../input/fields.ts'
 import { delimiterOf } from '../../input/file-names.ts'
-import { warnOfDirectoryColumns } from '../../input/partition-directories.ts'
+import { checkDirectoryColumns } from '../../input/partition-directories.ts'
 import { hasCrEndings, MAX_RECORD_BYTES, readLines } from '../../input/records.ts'
 import { columnNames, openTextTable, tableRows, type TextTable } from '../../input/table.ts'
 import type { TableOptions } from '../../input/table-options.ts'
 import { bomLength, openText } from '../../input/text.ts'
 import { compactJson, jsonEntries } from '../../values/json.ts'
+import { lose } from '../lose.ts'
 import { type ProgramFile, ReportedFailure, warn } from '../program.ts'
 import { quotingFaults } from './quoting.ts'
 import { maxRowBytes } from './row-length.ts'
@@ -58,7 +59,7 @@ export async function openCsv(files: readonly ProgramFile[], options: OpenOption
     await table.close()
     if (table.header.length === 0) continue
     usual ??= table
-    if (options.isMerge !== true) warnOfDirectoryColumns(file.name, table.header, warn)
+    if (options.isMerge !== true) checkDirectoryColumns(file.name, table.header, lose)
     // DuckDB takes the first line break that it sees for the line ending, also within quotes
     const isRegular = table.delimiter === usual.delimiter && /^[^\r\n]*\r?\n$/.test(String(table.header))
     heads.push({
@@ -150,7 +151,7 @@ export async function openJsonLines(files: readonly ProgramFile[], options: Open
     const { head, isVerbatim, close } = await openText(bytesOf(file), file.name, options)
     await close()
     if (head.length < 1024 && String(head).trim() === '') continue
-    warnOfDirectoryColumns(file.name, head, warn)
+    checkDirectoryColumns(file.name, head, lose)
     const isInPlace = isVerbatim && bomLength(head) === 0 && !hasCrEndings(head) && options.rewritesAll !== true
     paths.push(isInPlace ? file.path : await rewritten(jsonLines([file], options, line => line)))
   }

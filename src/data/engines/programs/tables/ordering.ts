@@ -2,7 +2,7 @@ import { NightshiftError } from '../../../../model/errors.ts'
 import { type ColumnReader, PLAIN_NUMBERS, cited } from '../../values/column.ts'
 import { sortKey } from '../../values/decimal.ts'
 import { MONTHS } from '../../values/time-formats.ts'
-import { warn } from '../program.ts'
+import { lose } from '../lose.ts'
 import type { Field, TableSession } from './session.ts'
 import { sqlMatches, sqlText } from './sql.ts'
 
@@ -129,7 +129,10 @@ async function readerFor(session: TableSession, { field, isIncidental = false }:
     !profile.isText &&
     ((number ?? date) !== undefined || /^\P{L}/u.test(unread))
   )
-    warn(`values such as ${cited(unread)} in the column "${field.name}" were compared as text; see "format"`)
+    lose(
+      `values such as ${cited(unread)} in the column "${field.name}" are compared as text`,
+      'say in "format" how they are written, or set it to "text"'
+    )
   try {
     return profile.decide()
   } catch (error) {

@@ -5,6 +5,7 @@ import { inputOptions } from '../../input/parameters.ts'
 import { ColumnProfile } from '../../values/column.ts'
 import { jsonAt, jsonFields } from '../../values/json.ts'
 import { TimeZone } from '../../values/zones.ts'
+import { lose } from '../lose.ts'
 import { type ProgramFile, ReportedFailure, warn } from '../program.ts'
 import { withRandomAccess } from '../read-at.ts'
 import { openCsv, openJsonCells, openJsonLines, type OpenOptions } from './open-text.ts'
@@ -51,7 +52,7 @@ export class TableSession {
   constructor(db: Duckdb, table: Table, params: Params) {
     this.db = db
     this.table = table
-    this.zone = new TimeZone(params['timezone'] as string | undefined, warn)
+    this.zone = new TimeZone(params['timezone'] as string | undefined, lose)
     this.#params = params
     this.mayGroupWithPoints = [table, ...(table.files ?? [])].some(({ delimiter }) => delimiter === ';')
   }
@@ -111,7 +112,7 @@ export class TableSession {
     const { zone, mayGroupWithPoints } = this
     const format =
       typed !== undefined && this.#formatOf(name)?.includes('%') !== true ? undefined : this.#formatOf(name)
-    const options = { name, format, zone, warn, isOnlyCompared, mayGroupWithPoints }
+    const options = { name, format, zone, warn, lose, isOnlyCompared, mayGroupWithPoints }
     const read = async (from: string): Promise<ColumnProfile> => {
       const found = new ColumnProfile(options)
       await this.db.visit(text, from, value => found.add(value))

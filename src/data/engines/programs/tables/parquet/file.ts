@@ -1,5 +1,6 @@
 import { chmodSync, constants, copyFileSync, unlinkSync } from 'node:fs'
-import { type ProgramFile, warn } from '../../program.ts'
+import { lose } from '../../lose.ts'
+import { type ProgramFile } from '../../program.ts'
 import { schemaOf } from '../table.ts'
 import {
   ELEMENT,
@@ -44,9 +45,15 @@ export async function openParquetFile(db: Duckdb, file: ProgramFile): Promise<Pa
   const nameOf = ([top]: StoredColumn): string => top.text(ELEMENT.name)
   for (const column of footer.columns) {
     if (column.some(element => (element.number(ELEMENT.precision) ?? 0) > MAX_DECIMAL_DIGITS))
-      warn(`the decimals of the column "${nameOf(column)}" have over ${MAX_DECIMAL_DIGITS} digits, and become doubles`)
+      lose(
+        `the decimals of the column "${nameOf(column)}" have over ${MAX_DECIMAL_DIGITS} digits, and become doubles`,
+        'store them as text'
+      )
     if (column.length > 1 && leavesOf(column).map(typeOf).includes('int96'))
-      warn(`the nested INT96 timestamps of the column "${nameOf(column)}" keep only microseconds`)
+      lose(
+        `the nested INT96 timestamps of the column "${nameOf(column)}" keep only microseconds`,
+        'store them as INT64'
+      )
   }
   const exact = await int96WithNanos(db, file, footer.columns)
   const isRelabelled = exact.length > 0 || footer.columns.flatMap(leavesOf).map(typeOf).includes(UTC_NANOS)
@@ -95,7 +102,8 @@ async function int96WithNanos(db: Duckdb, file: ProgramFile, columns: readonly S
         `from (select ${int96Nanos(sql)} as n from ${readParquet([path])})`
     )
     if (hasNanos === true && fits === true) found.push(i)
-    else if (hasNanos === true) warn(`the column "${name}" keeps only microseconds, as it spans too many centuries`)
+    else if (hasNanos === true)
+      lose(`the column "${name}" keeps only microseconds, as it spans too many centuries`, 'store it as text')
   }
   unlinkSync(path)
   return found

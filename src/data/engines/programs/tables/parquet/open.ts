@@ -1,5 +1,6 @@
 import { ColumnUnion, findColumn } from '../../../input/fields.ts'
 import { directoryColumns } from '../../../input/partition-directories.ts'
+import { lose } from '../../lose.ts'
 import { type ProgramFile, warn } from '../../program.ts'
 import { type OpenOptions, warnOfMissing } from '../open-text.ts'
 import { schemaOf, type SqlColumn, type Table, textColumns } from '../table.ts'
@@ -146,6 +147,9 @@ async function addDirectoryColumns(db: Duckdb, run: Run, types: DirectoryTypes, 
     }
     const differs = `${stored.value}::varchar <> ${text}`
     if ((await db.value(`select 1 from ${fromOf(run)} where ${differs} limit 1`)) !== undefined)
-      warn(`the column "${stored.name}" keeps its stored values; those of the directories ${name}=… are left out`)
+      lose(
+        `the column "${stored.name}" keeps its stored values; those of the directories ${name}=… are left out`,
+        'rename the directories or the column'
+      )
   }
 }
