@@ -39,7 +39,10 @@ export async function pushBlockDir(
   // The user has seen the directory name, but perhaps not the name in the manifest.
   if (!hasVisibleBasename(typedPath, dir.block.manifest.name))
     await requireApproval(frontend, pushed.dir, async () => await blockReplacement(client, pushed))
-  return { ...(await pushBlock(client, pushed, mode)), templateId: dir.template?.id }
+  return {
+    ...(await pushBlock(client, pushed, mode)),
+    templateId: dir.isTemplateOrphaned === true ? undefined : dir.template?.id
+  }
 }
 
 /** Pushes the engine directories that the template refers to, and replaces those references with tags. */

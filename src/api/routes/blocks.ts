@@ -216,7 +216,7 @@ function kindRoutes(
         const block = await withFilesStored(content, user, blockDir, gone)
         const wanted = { ...block, register: true, replace: true }
         const pushed = await catalog.push(user, wanted, people.accessCheck({ user, keyId }))
-        if (blockDir.template !== undefined)
+        if (blockDir.template !== undefined && blockDir.isTemplateOrphaned !== true)
           await templates.setBundled(user.id, blockDir.template, blockDir.block.manifest.name)
         return pushed.tag
       }

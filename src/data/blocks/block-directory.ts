@@ -13,6 +13,7 @@ import { ignoreMissing } from '../../util/fallible.ts'
 import { readJsonObject } from './json-file.ts'
 import { readManifest } from './manifest.ts'
 import { checkSchema } from './params.ts'
+import { isOrphanedSampleTemplate } from './scaffold.ts'
 import { readBlockTemplate } from './template.ts'
 import { WARM_HELPER_PATH, warmHelperFor } from './warm-helper.ts'
 import { fileBytes } from '../../fs/read-file.ts'
@@ -28,6 +29,8 @@ export interface BlockDirectory {
   /** registry credentials for a private image; not part of the block */
   readonly credentials?: { readonly username: string; readonly token: string }
   readonly template?: Template
+  /** the template is the one that `app new` wrote for its sample, but the script is another */
+  readonly isTemplateOrphaned?: boolean
   /** block path to host path; their Unicode normalization may differ */
   readonly hostPaths?: ReadonlyMap<string, string>
   readonly open: (file: FileRef) => AsyncIterable<Uint8Array>
@@ -74,14 +77,38 @@ export async function readBlock(givenPath: string, kind?: BlockKind): Promise<Bl
     files.sort((a, b) => comparePaths(a.path, b.path))
   }
   const hash = blockHash({ manifest, files, paramsSchema })
+  const isTemplateOrphaned =
+    template !== undefined && (await isOrphanedSampleTemplate(template, join(app, manifest.entrypoint)))
   return {
     block: { manifest, files, hash, ...(paramsSchema === undefined ? {} : { paramsSchema }) },
     dir,
     ...(credentials === undefined ? {} : { credentials }),
     ...(template === undefined ? {} : { template }),
+    ...(isTemplateOrphaned && { isTemplateOrphaned }),
     hostPaths,
     open: ({ path, size }) => fileBytes(hostPaths.get(path) ?? join(app, path), { end: size })
   }
+}
+
+/**
+ * @param given the engines that the user has named
+ * @throws NS_E_TEMPLATE_INVALID if a job would cut or add up another script's data as the sample's
+ */
+export function requireFittingTemplate(
+  { dir, isTemplateOrphaned }: BlockDirectory,
+  given: { readonly partitioner?: string | undefined; readonly assembler?: string | undefined }
+): void {
+  if (isTemplateOrphaned !== true || (given.partitioner !== undefined && given.assembler !== undefined)) return
+  const file = join(dir, 'template.json')
+  throw new NightshiftError(
+    'NS_E_TEMPLATE_INVALID',
+    `${file} cuts the input into lines and adds up the results, as the sample script needs, but the script has changed`,
+    {
+      remedy:
+        'give both --partitioner and --assembler, or delete that file; ' +
+        'if it fits your script too, change its "description"'
+    }
+  )
 }
 
 /** Passes a block file to a sandbox by content. A path could be swapped for a symlink (TOCTOU). */

@@ -4,7 +4,6 @@ import { localImageName } from '../../runtime/images/recipes/recipe.ts'
 import { BLOCK_NAME_PATTERN, type BlockKind, type Platform, PLATFORMS, type Template } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { addFile } from '../../fs/replace-file.ts'
-import type { ExampleChunk } from './block-directory.ts'
 import { makeDirectory } from '../../fs/ownership.ts'
 import { fileText } from '../../fs/read-file.ts'
 
@@ -53,8 +52,28 @@ export function scaffoldTemplate(id: string, app?: string): Template {
 }
 
 /** Whether an example is still the generated one, which need not suit the script that the user wrote since. */
-export async function isScaffoldExample({ path, size, params }: ExampleChunk): Promise<boolean> {
+export async function isScaffoldExample({
+  path,
+  size,
+  params
+}: {
+  readonly path: string
+  readonly size: number
+  readonly params: object
+}): Promise<boolean> {
   return Object.keys(params).length === 0 && size === EXAMPLE.length && (await fileText(path)) === EXAMPLE
+}
+
+const sampleTemplateDescription = (app: string): string =>
+  `Runs ${app} on every 1000 lines of a text, and adds up the results`
+
+/** Whether a template is still the generated one, although the script that it was made for is gone. */
+export async function isOrphanedSampleTemplate(template: Template, entrypointPath: string): Promise<boolean> {
+  const { app = '', description, partitioner, assembler } = template
+  if (description !== sampleTemplateDescription(app) || partitioner !== 'lines' || assembler !== 'sum') return false
+  const script = await fileText(entrypointPath).catch(() => '')
+  // directories that were generated up to 0.7 have this argument
+  return script.replace(', errors="replace"', '').replaceAll('\r\n', '\n') !== APP.script
 }
 
 function checkOptions(name: string, platform: Platform): void {
@@ -122,7 +141,7 @@ function filesOf(kind: BlockKind, { name, platform, requirements }: ScaffoldOpti
     files['example/data.bin'] = EXAMPLE
     files['template.json'] = json({
       id: `${name}-template`,
-      description: `Runs ${name} on every 1000 lines of a text, and adds up the results`,
+      description: sampleTemplateDescription(name),
       app: name,
       partitioner: 'lines',
       assembler: 'sum',
@@ -189,6 +208,7 @@ Counts lines and words of a text, one chunk per task.
 - Try one chunk here: \`nightshift app test ${name} --input some.txt\`, or without \`--input\` on \`example/data.bin\`
 - Run a whole job: \`nightshift job run --app ${name} --input some.txt --out results --local-cluster 2\`. How the input
   is cut and the results are joined stands in \`template.json\`; what you type wins over it.
+  That template fits only this script. For one of your own, delete it or rewrite it, including its description.
 - \`determinism\` in \`manifest.json\` says how two results of a chunk are compared: by their bytes (\`bitwise\`),
   or by their content, within the tolerance in \`compare\` (\`fuzzy\`). Either way, keep clocks, unseeded
   randomness (\`$CHUNK_SEED\` is a seed) and the order of a set out of the results.
@@ -250,7 +270,7 @@ task_results_dir, output_dir = os.environ["TASK_RESULTS_DIR"], os.environ["OUTPU
 totals, counts, files = collections.Counter(), collections.Counter(), 0
 for name in sorted(os.listdir(task_results_dir)):
     if not name.endswith(".json"):
-        continue
+        raise SystemExit(f"{name} is no JSON file, and would be left out")
     with open(os.path.join(task_results_dir, name), encoding="utf-8") as source:
         result = json.load(source)
     files += 1

@@ -85,7 +85,7 @@ export async function pushBlock(
   register: true | 'replace'
 ): Promise<{ readonly hash: string; readonly tag: string; readonly isTemplateStored: boolean }> {
   const pushed = await uploadBlock(client, dir, register)
-  if (dir.template === undefined) return { ...pushed, isTemplateStored: false }
+  if (dir.template === undefined || dir.isTemplateOrphaned === true) return { ...pushed, isTemplateStored: false }
   const path = `/v1/dev/blocks/${encodeURIComponent(pushed.tag)}/template`
   const { isStored } = await client.post<{ readonly isStored: boolean }>(path, dir.template)
   return { ...pushed, isTemplateStored: isStored }

@@ -3,7 +3,7 @@ import { basename, dirname, join, resolve } from 'node:path'
 import { findCoordinator } from '../client/connect.ts'
 import type { Nightshift } from '../client/nightshift.ts'
 import type { JobRequest } from '../client/jobs-api.ts'
-import type { BlockDirectory } from '../../data/blocks/block-directory.ts'
+import { type BlockDirectory, requireFittingTemplate } from '../../data/blocks/block-directory.ts'
 import { normaliseTemplate, readTemplate } from '../../data/blocks/template.ts'
 import {
   type BlockParams,
@@ -67,6 +67,7 @@ export async function prepareJob(frontend: Frontend, options: JobOptions): Promi
       remedy: 'name it with --app DIR or --app TAG, or a template with --template FILE'
     })
   const app = await blockOf(options.app, appName, 'app')
+  if (named === undefined && typeof app !== 'string') requireFittingTemplate(app, options)
   const template = named ?? (typeof app === 'string' ? undefined : app.template)
   const file = options.template ?? (typeof app === 'string' ? undefined : join(app.dir, 'template.json'))
   if (named === undefined && file !== undefined)

@@ -1,5 +1,5 @@
 import { once } from 'node:events'
-import { access, mkdir, readdir, readFile, stat, writeFile } from 'node:fs/promises'
+import { access, mkdir, readdir, readFile, stat, rm, writeFile } from 'node:fs/promises'
 import { connect } from 'node:net'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
@@ -116,6 +116,7 @@ describe('the CLI', () => {
     }
 
     await nightshift(['app', 'new', 'broken'])
+    await rm(join(dir, 'broken', 'template.json'))
     await writeFile(join(dir, 'broken', 'app', 'main.py'), "raise SystemExit('no cheese')\n")
     const failed = await nightshift(
       ['job', 'run', '--app', 'broken', '--input', '-', '--local-cluster', '1', '--output', 'json'],
@@ -176,6 +177,7 @@ describe('the CLI', () => {
 
   it('cleans up a temporary cluster whose owner is killed', async () => {
     await nightshift(['app', 'new', 'sleeper'])
+    await rm(join(dir, 'sleeper', 'template.json'))
     await writeFile(join(dir, 'sleeper', 'app', 'main.py'), 'import time\ntime.sleep(60)\n')
     const late = await nightshift([
       'job',
