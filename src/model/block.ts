@@ -72,6 +72,8 @@ export const ManifestSchema = Type.Object(
         secrets: Type.Optional(Type.Array(Type.String({ maxLength: 64 }), { maxItems: 64 })),
         network: Type.Optional(NetworkSchema),
         allow_wasm: Type.Optional(Type.Boolean()),
+        /** on python-wasm: the app allows for numpy's default integer of 32 bits */
+        allow_int32: Type.Optional(Type.Boolean()),
         /** only in stored blocks; see `requireCurrentRules` */
         rules: Type.Optional(Type.Literal('0.5')),
         /** one process may handle many chunks */

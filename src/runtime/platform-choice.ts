@@ -1,4 +1,5 @@
-import type { Manifest, Platform } from '../model/block.ts'
+import type { Block, Manifest, Platform } from '../model/block.ts'
+import { NightshiftError } from '../model/errors.ts'
 
 type PlatformFields = Pick<Manifest, 'platform' | 'platform_config' | 'entrypoint'>
 
@@ -31,4 +32,22 @@ function whyNoWasm({ entrypoint, platform_config }: PlatformFields): string | un
   if (!entrypoint.endsWith('.py')) return `its entrypoint ${entrypoint} is not a Python file`
   if (!STOCK_IMAGE.test(image)) return `its image ${image === '' ? '(none)' : image} is not a stock python image`
   return (platform_config.network ?? 'none') !== 'none' ? 'it asks for the network' : undefined
+}
+
+/**
+ * All workers would agree on an overflow, so verification cannot find it.
+ * @throws NS_E_PACKAGES if the block would run numpy in WebAssembly, and its manifest does not allow for that
+ */
+export function checkIntegerWidth({ manifest, files }: Block, platform: Platform): void {
+  if (platform !== 'python-wasm' || manifest.platform_config.allow_int32 === true) return
+  if (!files.some(({ path }) => /^((python|site)-packages\/)?numpy\/__init__\.pyc?$/.test(path))) return
+  throw new NightshiftError(
+    'NS_E_PACKAGES',
+    `${manifest.name} uses numpy, whose default integer has 32 bits on python-wasm and silently overflows past 2,147,483,647`,
+    {
+      remedy:
+        'run it in a container, with 64 bits: nightshift app new NAME --requirements requirements.txt; or pass ' +
+        'dtype=np.int64 where needed, and set "allow_int32": true in "platform_config" of manifest.json'
+    }
+  )
 }

@@ -188,7 +188,7 @@ except Exception as error:
     })
   })
 
-  test('take numpy from PyPI, and warn of its 32-bit integers', async () => {
+  test('take numpy from PyPI, and refuse its 32-bit integers unless the manifest allows them', async () => {
     vi.unstubAllEnvs()
     writeFileSync(join(dir, 'greeter/app/main.py'), NUMPY_APP)
     const blockDir = await read('numpy==2.6.0\n')
@@ -198,7 +198,7 @@ except Exception as error:
       shown += text
     })
     await runCommand(['node', 'nightshift', 'app', 'test', join(dir, 'greeter'), '--output', 'json'])
-    expect(JSON.parse(shown)).toMatchObject({ ok: true, warnings: [expect.stringContaining('np.int64')] })
+    expect(JSON.parse(shown)).toMatchObject({ error: { code: 'NS_E_PACKAGES' } })
   })
 
   describe("from Pyodide's distribution", () => {

@@ -1,6 +1,5 @@
 import type { BlockDirectory } from '../../data/blocks/block-directory.ts'
 import { chunkFiles } from '../../data/blocks/task-files.ts'
-import { packageWarnings } from '../../data/blocks/python-packages.ts'
 import { appMemoryMiB } from '../../coordinator/scheduling/task.ts'
 import { counted } from '../../model/labels.ts'
 import { importedImagesIfAvailable } from '../../sdk/imported-images.ts'
@@ -84,7 +83,6 @@ async function testOn(
     const { outcome, files } = first
     if (outcome.ok && manifest.type === 'partitioner') chunkFiles(files)
     const error = failure ?? (problems.length === 0 ? undefined : notDeterministic(manifest, problems, command.repeat))
-    const warnings = packageWarnings(blockDir.block)
     const { wallMs, cpuMs, peakMemoryBytes } = outcome.usage
     const usage = { wallMs: Math.round(wallMs), cpuMs: Math.round(cpuMs), peakMemoryBytes }
     if (command.output === 'json')
@@ -97,7 +95,6 @@ async function testOn(
         machineDifferences,
         proposal,
         tighter,
-        warnings: warnings.length === 0 ? undefined : warnings,
         error: error === undefined ? undefined : { code: error.code, message: error.message }
       })
     else {
@@ -107,7 +104,6 @@ async function testOn(
           ? `ok: ${counted(files.length, 'result file')}${agree}`
           : `failed, ${error.code}: ${error.message}`
       )
-      for (const warning of warnings) say(`warning: ${warning}`)
       for (const difference of machineDifferences ?? [])
         say(`warning: with other cores or numeric kernels, ${difference}`)
       if (proposal !== undefined)

@@ -1,6 +1,6 @@
 import { validateParams } from '../../data/blocks/params.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
-import { choosePlatform } from '../../runtime/platform-choice.ts'
+import { checkIntegerWidth, choosePlatform } from '../../runtime/platform-choice.ts'
 import { type Block, type BlockKind, requireCurrentRules, resultCheckerOf, secretsOf } from '../../model/block.ts'
 import { parseByc } from '../../model/bytechip.ts'
 import { whyNotDirect } from '../../model/direct.ts'
@@ -272,6 +272,7 @@ async function findBlock(
   const platform = choosePlatform(manifest, allowWasm, why =>
     io.log.info({ block: manifest.name, why }, 'a block stays on containers')
   )
+  checkIntegerWidth(block, platform)
   const { network } = manifest.platform_config
   // members must not reach the owner's private network
   const config = isOwner || network !== 'egress' ? {} : { network: 'internet' as const }

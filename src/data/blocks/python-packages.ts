@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto'
 import { realpath, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { type BlockDirectory, readBlock } from './block-directory.ts'
-import type { Block, BlockKind } from '../../model/block.ts'
+import type { BlockKind } from '../../model/block.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { PYTHON_PACKAGES_DIR } from '../../runtime/runner/python-harness.ts'
 import { fileText } from '../../fs/read-file.ts'
@@ -52,16 +52,6 @@ export async function readBlockWithPackages(
   if (failure !== undefined) log(`warning: each task will compile them itself: ${failure}`)
   await writeFile(join(packagesDir, RECORD), JSON.stringify({ for: mark, wheels } satisfies Fetched, undefined, 2))
   return await readBlock(dir, kind)
-}
-
-/** Ways in which a block's vendored packages silently compute other results than on the author's machine. */
-export function packageWarnings({ manifest, files }: Block): string[] {
-  const hasNumpy = files.some(file => file.path === `${PYTHON_PACKAGES_DIR}/numpy/__init__.py`)
-  if (manifest.platform !== 'python-wasm' || !hasNumpy) return []
-  return [
-    "numpy's default integer has 32 bits in WebAssembly, so sums and products past 2,147,483,647 overflow silently. " +
-      'Pass dtype=np.int64 where you create or sum integer arrays'
-  ]
 }
 
 /** Matches per line to avoid ReDoS: a single pattern takes minutes on a file of empty lines. */

@@ -7,7 +7,7 @@ import { asThroughTask, type ThroughSandbox } from '../../data/compare/through.t
 import { platformSettingsOf } from '../../coordinator/scheduling/task.ts'
 import { createContainerExecutor, NO_CONTAINERS } from '../../runtime/containers/owner-settings.ts'
 import { openEmbeddedExecutor } from '../../runtime/executors.ts'
-import { choosePlatform } from '../../runtime/platform-choice.ts'
+import { checkIntegerWidth, choosePlatform } from '../../runtime/platform-choice.ts'
 import { detectIsolation } from '../../runtime/sandbox/isolation.ts'
 import { WarmPool } from '../../runtime/warm/warm-pool.ts'
 import { readHardware } from '../../runtime/hardware/hardware.ts'
@@ -95,6 +95,7 @@ export async function openBlockSandbox(
   const platform = choosePlatform(manifest, allowWasm, why =>
     frontend.say(`${manifest.name} runs in a container: ${why}`)
   )
+  checkIntegerWidth(blockDir.block, platform)
   const block: Block = { ...blockDir.block, manifest: { ...manifest, platform } }
   if (platform === 'docker') await noteShebang(frontend, blockDir)
   const bundle = block.files.map(file => sandboxFile(file, () => blockDir.open(file)))

@@ -125,6 +125,8 @@ export class WebLab {
   async addNumpy(name: string): Promise<void> {
     const dir = this.machines.path('given', name)
     await writeFile(join(dir, 'requirements.txt'), 'numpy==2.6.0\n')
+    const manifest = JSON.parse(await readFile(join(dir, 'manifest.json'), 'utf8')) as object
+    await writeFile(join(dir, 'manifest.json'), JSON.stringify({ ...manifest, platform_config: { allow_int32: true } }))
     await readBlockWithPackages(
       dir,
       'app',
@@ -140,7 +142,7 @@ export class WebLab {
     const lines = typeof chunks === 'number' ? `seq ${chunks}` : `printf '%s\\n' ${chunks.join(' ')}`
     const input = `--partitioner lines --param partitioner.count=1 --input ${app}.txt`
     const output = await this.machines.output(`rm -rf ${app}.out; ${lines} >${app}.txt
-      nightshift job run --app ./${app} ${input} ${options} --out ${app}.out --timeout 600 --output json`)
+      nightshift job run --app ./${app} ${input} ${options} --out ${app}.out --overwrite --timeout 600 --output json`)
     return await this.json(`job describe ${(JSON.parse(output) as JobView).id}`)
   }
 
