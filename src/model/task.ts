@@ -170,7 +170,7 @@ export interface TaskIo {
   readonly onCpu?: (ms: number) => void
   /** on host and docker: called when the sandbox has started */
   readonly onStart?: (probe: UsageProbe) => void
-  /** called with new output, up to `limits.logBytes` for each stream */
+  /** called with the start of each stream as it comes, and with its end when the app has ended */
   readonly onLog?: (stream: LogStream, text: string) => void
   /** called once for each result file, ordered by path, after the app exited with 0 */
   readonly collect: (file: OutputFile) => Promise<void>

@@ -88,7 +88,6 @@ export async function runEngine(
 const ENGINE_MEMORY_MIB = 2048
 const ENGINE_OUTPUT_BYTES = 16 * 1024 ** 3
 const ENGINE_OUTPUT_FILES = 1_000_000
-const LOG_BYTES = 1024 * 1024
 
 export function engineLimits(taskTimeoutSeconds: number): Limits {
   return {
@@ -96,7 +95,7 @@ export function engineLimits(taskTimeoutSeconds: number): Limits {
     memoryMiB: ENGINE_MEMORY_MIB,
     outputBytes: ENGINE_OUTPUT_BYTES,
     outputFiles: ENGINE_OUTPUT_FILES,
-    logBytes: LOG_BYTES
+    logBytes: LIMITS.attemptLogBytes
   }
 }
 
