@@ -72,8 +72,9 @@ def test_withholds_hidden_files_from_a_remote_coordinator(app: Path, remote: nig
         write(tmp_path / name, text)
     (tmp_path / "again").symlink_to("sub")
     (tmp_path / "alias").symlink_to(".env")
-    with pytest.warns(UserWarning, match="hidden"):
-        job = remote.run(app, input=tmp_path)
+    with pytest.raises(NightshiftError, match="NS_E_USAGE"):
+        remote.run(app, input=tmp_path)
+    job = remote.run(app, input=tmp_path, hidden=False)
     assert json.loads(job.results()[0].text())["counts"] == {"one": 1, "two": 2}
     (tmp_path / "outside").symlink_to(app)
     with pytest.raises(NightshiftError, match="NS_E_INPUT_UNREADABLE"):

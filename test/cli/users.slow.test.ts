@@ -117,7 +117,7 @@ describe('multi-user CLI', () => {
     expect(await run('login', address, '--key-file', join(home, 'key'))).toMatchObject({ url: apiUrl })
   })
 
-  it('withholds hidden input files from third-party machines by default, with a warning', async () => {
+  it('sends hidden input files to third-party machines, or withholds them, only when told which', async () => {
     await login(String((await runOnCoordinator('key', 'create', 'laptop')).key))
     const input = await folder({ 'a.txt': 'a', '.env': 'KEY=1', '.git/config': 'x' })
     const all = ['.env', '.git/config', 'a.txt']
@@ -128,17 +128,15 @@ describe('multi-user CLI', () => {
       const files = await uploadInput(await findCoordinator(dataDir), input, { ...options, frontend: TERMINAL })
       return files.map(({ path }) => path)
     }
-    expect(await sent({ trust: 'private' })).toEqual(['a.txt'])
-    expect(said).toContain('left out 2 hidden files, such as .env')
+    await expect(sent({ trust: 'private' })).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+    expect(await sent({ trust: 'private', hidden: false })).toEqual(['a.txt'])
     expect(await sent({ hidden: true })).toEqual(all)
     // A local coordinator may have untrusted workers too.
     const here = join(network.dir, 'coordinator')
-    expect(await sent({}, here)).toEqual(['a.txt'])
+    await expect(sent({}, here)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
     expect(await sent({ trust: 'private' }, here)).toEqual(all)
-    const warned = vi.spyOn(process, 'emitWarning').mockReturnValue()
-    const { files } = await requestOf(await findCoordinator(here), { app: 'x', input })
+    const { files } = await requestOf(await findCoordinator(here), { app: 'x', input, hidden: false })
     expect(files?.map(({ path }) => path)).toEqual(['a.txt'])
-    expect(warned).toHaveBeenCalledWith(expect.stringContaining('2 hidden files'))
   })
 
   it('sends the targets of input symlinks to own machines, and to others only after approval', async () => {
@@ -151,7 +149,8 @@ describe('multi-user CLI', () => {
     process.env.NIGHTSHIFT_TRUSTED_FOLDERS = ''
     const send = async (dataDir: string | undefined, trust: string, answer?: boolean): Promise<string[]> => {
       const frontend = { ...TERMINAL, confirm: async () => answer }
-      return (await uploadInput(await findCoordinator(dataDir), input, { frontend, trust })).map(({ path }) => path)
+      const files = await uploadInput(await findCoordinator(dataDir), input, { frontend, trust, hidden: false })
+      return files.map(({ path }) => path)
     }
     const refusal = { code: 'NS_E_INPUT_UNREADABLE' }
     symlinkSync('../store/b', join(input, 'b'))
@@ -183,15 +182,15 @@ describe('multi-user CLI', () => {
       await client.hasContent(createHash('sha256').update('KEY=2').digest('hex'))
     const pushed = async (): Promise<readonly string[]> =>
       (await client.blocks.get('keeper')).block.files.map(({ path }) => path)
-    const { id } = await run('job', 'run', '--app', app, '--detach')
-    expect(said).toContain('left out 3 hidden files, such as .aws/credentials')
+    await expect(requestOf(client, { app })).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+    await expect(client.blocks.push(app)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+    const { id } = await run('job', 'run', '--app', app, '--no-hidden', '--detach')
     await run('job', 'abort', String(id))
-    await command('job', 'retry', String(id), '--app', app, '--detach')
-    await run('app', 'push', app)
+    await command('job', 'retry', String(id), '--app', app, '--no-hidden', '--detach')
+    await run('app', 'push', app, '--no-hidden')
     expect(await pushed()).toEqual(['main.py', 'python-packages/a/.libs/b'])
-    vi.spyOn(process, 'emitWarning').mockReturnValue()
-    await requestOf(client, { app })
-    await client.blocks.push(app)
+    await requestOf(client, { app, hidden: false })
+    await client.blocks.push(app, { hidden: false })
     expect(await isSent()).toBe(false)
     await requestOf(await findCoordinator(join(network.dir, 'coordinator')), { app, config: { trust: 'private' } })
     expect(await isSent()).toBe(true)

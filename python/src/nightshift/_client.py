@@ -23,7 +23,7 @@ JOBS = "/v1/computing/jobs"
 FINAL_STATES = ("COMPLETED", "FAILED", "CANCELLED")
 SETTINGS = (
     *("budget", "max_price", "task_timeout", "job_timeout"),
-    *("retries", "priority", "memory_mib", "allow_partial", "tolerance", "check", "distrust"),
+    *("retries", "priority", "memory_mib", "allow_partial", "tolerance", "check", "distrust", "overwrite"),
 )
 RETRY_S = 0.5
 RESULT_WAIT_S = 15
@@ -66,7 +66,7 @@ class Client:
         template_id: str | None = None,
         output: str | None = None,
         secret: str | None = None,
-        hidden: bool = False,
+        hidden: bool | None = None,
         allow_process_isolation: bool = False,
     ) -> Job:
         """Starts a job. A block is a name, or a directory such as `./hello`; `input` is a path, a URL or the data.
@@ -119,7 +119,7 @@ class Client:
         template_id: str | None = None,
         output: str | None = None,
         secret: str | None = None,
-        hidden: bool = False,
+        hidden: bool | None = None,
         allow_process_isolation: bool = False,
     ) -> dict[str, Any]:
         """Uploads what is local, and returns the body of the request."""
@@ -146,7 +146,9 @@ class Client:
             if request["dataDestination"] is None:
                 raise NightshiftError("NS_E_USAGE", f"{output} is not a URL", "leave it out, and call job.download()")
         if any(re.search(r"^\.|/", block) for block in blocks.values()):
-            options = {"hidden": hidden, "allowProcessIsolation": allow_process_isolation}
+            options = {"allowProcessIsolation": allow_process_isolation}
+            if hidden is not None:
+                options["hidden"] = hidden
             request = prepare_directories(self._connection().endpoint, request | options)
         elif app is not None:
             request.setdefault("name", app)
@@ -291,7 +293,9 @@ class Job:
     def abort(self) -> None:
         self._client.request("POST", f"{self._path}/abort", {})
 
-    def update(self, *, app: StrPath | None = None, **settings: str | float | bool | list[str]) -> dict[str, Any]:
+    def update(
+        self, *, app: StrPath | None = None, hidden: bool | None = None, **settings: str | float | bool | list[str]
+    ) -> dict[str, Any]:
         """Changes settings of the unfinished job, such as `budget="5"` or `task_timeout=600`. Returns its status.
 
         `app` runs the chunks that have not begun.
@@ -299,7 +303,7 @@ class Job:
         if app is None:
             return self._act("update", settings)
         config = {"trust": self.status()["verification"]["trust"]}
-        return self._act("update", settings, app=self._client._prepare(app, config=config)["app"])
+        return self._act("update", settings, app=self._client._prepare(app, config=config, hidden=hidden)["app"])
 
     def pause(self) -> dict[str, Any]:
         """Lets running work finish, and starts nothing new until `resume`."""

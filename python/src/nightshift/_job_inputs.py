@@ -38,7 +38,9 @@ def data_location(address: object, secret: str | None) -> dict[str, Any] | None:
     return {"dataSourceDescriptor": descriptor, "params": params | ({"secretId": secret} if secret else {})}
 
 
-def upload_input(http: Http, input: StrPath | bytes, trust: str | None, with_hidden: bool) -> list[dict[str, Any]]:
+def upload_input(
+    http: Http, input: StrPath | bytes, trust: str | None, with_hidden: bool | None
+) -> list[dict[str, Any]]:
     if isinstance(input, bytes):
         return [_upload(http, "data.bin", io.BytesIO(input))]
     try:
@@ -52,8 +54,8 @@ def upload_input(http: Http, input: StrPath | bytes, trust: str | None, with_hid
         raise NightshiftError("NS_E_INPUT_UNREADABLE", f"cannot read {input}: {error}", remedy) from None
 
 
-def _select(http: Http, root: Path, trust: str | None, with_hidden: bool) -> dict[str, Path]:
-    """Hidden files, such as keys and version history, are withheld from untrusted machines."""
+def _select(http: Http, root: Path, trust: str | None, with_hidden: bool | None) -> dict[str, Path]:
+    """Hidden files, such as keys and version history, reach untrusted machines only if the user says so."""
     files: dict[str, Path] = {}
     for name, path in _walk([root], ""):
         files[name] = path
@@ -61,8 +63,9 @@ def _select(http: Http, root: Path, trust: str | None, with_hidden: bool) -> dic
             raise OSError(f"it holds more than {MAX_INPUT_FILES} files")
     hidden = [name for name, path in files.items() if not with_hidden and "/." in f"/{name}/{path.relative_to(root)}"]
     if hidden and not _stays_private(http, trust):
-        message = f"left out hidden files, such as {hidden[0]}, as untrusted machines may get the input"
-        warnings.warn(f"{message}; hidden=True sends them", stacklevel=4)
+        if with_hidden is None:
+            message = f"{root} has hidden files, such as {hidden[0]}, which untrusted machines may get"
+            raise NightshiftError("NS_E_USAGE", message, "hidden=True sends them, and hidden=False leaves them out")
         for name in hidden:
             del files[name]
     if not files:

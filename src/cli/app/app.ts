@@ -91,6 +91,7 @@ export function define(group: Command, run: Run): void {
   const pushed = command('push <dir>', 'register it under name@version')
     .option('--force', 'overwrite an existing version')
     .option('--hidden', 'also send hidden files to untrusted workers')
+    .option('--no-hidden', 'leave them out instead')
     .action(forNoun(push))
   if (isApp) pushed.option('--no-self-test', 'skip the determinism check (three runs of its example)')
   command('list', `list available ${noun}s`).action(forNoun(list))

@@ -19,6 +19,7 @@ export function withJobOptions(command: Command): Command {
         'job:ID is the output of that job, once it has completed'
     )
     .option('--hidden', 'also send hidden files of the input and app to untrusted workers')
+    .option('--no-hidden', 'leave them out instead')
     .option('--secret <id>', 'stored secret for input and output URLs; see "nightshift secret set"')
     .option('--out-secret <id>', 'separate secret for --out')
     .option(

@@ -100,11 +100,11 @@ export class JobHandle {
   }
 
   /** Changes the settings of the unfinished job. `app` is a pushed one, or a directory such as `./model`. */
-  async update({ app, ...settings }: JobUpdate): Promise<JobView> {
+  async update({ app, hidden, ...settings }: JobUpdate & { readonly hidden?: boolean }): Promise<JobView> {
     if (app === undefined) return await this.#nightshift.jobs.update(this.id, settings)
     const { requestOf } = await import('../jobs/run-request.ts')
     const config = { trust: (await this.status()).verification.trust as JobConfig['trust'] }
-    const uploaded = await requestOf(this.#nightshift, { app, config })
+    const uploaded = await requestOf(this.#nightshift, { app, config, hidden })
     return await this.#nightshift.jobs.update(this.id, { ...settings, app: uploaded.app })
   }
 

@@ -138,7 +138,7 @@ class Blocks {
    */
   async push(
     dir: string,
-    { replace = false, hidden = false, allowProcessIsolation }: PushOptions = {}
+    { replace = false, hidden, allowProcessIsolation }: PushOptions = {}
   ): Promise<{ readonly tag: string }> {
     const { pushedBlock } = await import('../jobs/run-request.ts')
     const blockDir = await pushedBlock(this.#client, dir, { hidden, allowProcessIsolation })

@@ -76,7 +76,7 @@ export class OpenJob extends JobHandle {
     this.#stored = cursor
   }
 
-  override async update(change: JobUpdate): Promise<JobView> {
+  override async update(change: JobUpdate & { readonly hidden?: boolean }): Promise<JobView> {
     return await this.#request(async client => await new JobHandle(client, this.id).update(change))
   }
 

@@ -2,10 +2,12 @@ import { readdir, realpath } from 'node:fs/promises'
 import { join, relative, resolve } from 'node:path'
 import type { BlockDirectory } from '../../data/blocks/block-directory.ts'
 import { WARM_HELPER_PATH } from '../../data/blocks/warm-helper.ts'
+import { isMarker } from '../../data/engines/input/file-names.ts'
 import { isHiddenInApp } from '../../model/app-files.ts'
 import type { SourceFile } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
+import { someOf } from '../../model/labels.ts'
 import { isHidden } from '../../model/paths.ts'
 import type { ApiClient } from './api-client.ts'
 import { containsPath } from '../../fs/entries.ts'
@@ -16,36 +18,44 @@ interface SendOptions {
   readonly input: string
   /** the job's trust level */
   readonly trust: string | undefined
-  /** the user opted in to sending hidden files */
-  readonly withHidden: boolean
-}
-
-interface SentFiles {
-  readonly sent: readonly SourceFile[]
-  readonly leftOut: readonly SourceFile[]
+  /** whether untrusted machines get hidden files; undefined if the user has not said */
+  readonly withHidden: boolean | undefined
 }
 
 /**
- * Selects the input files to upload. Hidden files, such as keys and VCS history, are withheld from untrusted machines.
- * @throws NS_E_USAGE if no file remains
+ * Selects the input files to upload. Hidden files, such as keys and VCS history, reach untrusted machines only
+ * if the user says so.
+ * @throws NS_E_USAGE if the user must choose, or no file remains
  */
 export async function filterInputFiles(
   client: ApiClient,
   files: readonly SourceFile[],
   { input, trust, withHidden }: SendOptions
-): Promise<SentFiles> {
+): Promise<readonly SourceFile[]> {
   const sent: SourceFile[] = []
   const leftOut: SourceFile[] = []
   // An explicitly named file is always sent.
   for (const file of files)
-    (!withHidden && file.hostPath !== input && (await isHiddenFile(file)) ? leftOut : sent).push(file)
+    (withHidden !== true && file.hostPath !== input && (await isHiddenFile(file)) ? leftOut : sent).push(file)
   const sendsAll = leftOut[0] === undefined || !(await reachesUntrustedMachines(client, trust))
-  if (leftOut[0] === undefined || sendsAll) return { sent: files, leftOut: [] }
-  if (sent.length > 0) return { sent, leftOut }
+  if (leftOut[0] === undefined || sendsAll) return files
+  if (withHidden === undefined) requireChoice(input, leftOut)
+  if (sent.length > 0) return sent
   throw new NightshiftError(
     'NS_E_USAGE',
     `${input} has only hidden files, such as ${leftOut[0].path}, and untrusted machines may get the input`,
     { remedy: 'check that the data is there; --hidden sends them, as "hidden: true" does in a program' }
+  )
+}
+
+/** Sending hidden files may leak them, and leaving them out may change the result, unless they hold no data. */
+function requireChoice(what: string, hidden: readonly Pick<FileRef, 'path'>[]): void {
+  const paths = hidden.map(({ path }) => path).filter(path => !isMarker(path))
+  if (paths.length === 0) return
+  throw new NightshiftError(
+    'NS_E_USAGE',
+    `${what} has hidden files, which untrusted machines may get: ${someOf(paths)}`,
+    { remedy: '--hidden sends them, and --no-hidden leaves them out; in a program, set "hidden" to true or false' }
   )
 }
 
@@ -62,7 +72,7 @@ export async function filterBlockFiles(
   client: ApiClient,
   blockDir: BlockDirectory,
   { trust, withHidden }: Omit<SendOptions, 'input'>
-): Promise<{ readonly sent: BlockDirectory; readonly leftOut: readonly FileRef[] }> {
+): Promise<BlockDirectory> {
   // Almost any JSON is a valid schema, including a credentials file.
   const parts = ['app', ...(blockDir.block.paramsSchema === undefined ? [] : ['schema.json'])]
   // Engines never reach workers, but do reach a remote coordinator.
@@ -72,8 +82,8 @@ export async function filterBlockFiles(
   const files: FileRef[] = []
   const leftOut: FileRef[] = []
   for (const file of blockDir.block.files)
-    (!withHidden && (await isHiddenInBlock(blockDir, file)) ? leftOut : files).push(file)
-  const exposing = withHidden ? undefined : await findExposingSymlink(blockDir, parts, leftOut)
+    (withHidden !== true && (await isHiddenInBlock(blockDir, file)) ? leftOut : files).push(file)
+  const exposing = withHidden === true ? undefined : await findExposingSymlink(blockDir, parts, leftOut)
   if (exposing !== undefined && (await reachesUntrustedMachines(client, trust)))
     throw new NightshiftError(
       'NS_E_PATH_UNSAFE',
@@ -81,11 +91,12 @@ export async function filterBlockFiles(
       { remedy: 'remove any secrets from it, and replace the symlink with a file' }
     )
   const sendsAll = leftOut.length === 0 || !(await reachesUntrustedMachines(client, trust))
-  if (sendsAll) return { sent: blockDir, leftOut: [] }
+  if (sendsAll) return blockDir
+  if (withHidden === undefined) requireChoice(join(blockDir.dir, 'app'), leftOut)
   // Loaded lazily: commands that send no block import this module too.
   const { blockHash } = await import('../../data/blocks/block-directory.ts')
   const block = { ...blockDir.block, files }
-  return { sent: { ...blockDir, block: { ...block, hash: blockHash(block) } }, leftOut }
+  return { ...blockDir, block: { ...block, hash: blockHash(block) } }
 }
 
 /**

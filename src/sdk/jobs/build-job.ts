@@ -24,8 +24,8 @@ interface BuildOptions extends SendOptions {
   readonly approve: (blockDir: BlockDirectory) => Promise<void>
   /** called with each block after filtering */
   readonly onBlock?: (kind: BlockKind, sent: BlockDirectory) => Promise<void>
-  /** handles a failed pull or build, after which submission continues; by default the error is thrown */
-  readonly onImageError?: (error: unknown) => void
+  /** handles a failed pull, which the coordinator then tries itself; by default the error is thrown */
+  readonly onPullError?: (error: unknown) => void
 }
 
 /** Uploads the blocks, images and input that the coordinator lacks, and returns the request to submit. */
@@ -45,7 +45,7 @@ export async function buildJob(client: ApiClient, job: LocalJob, options: BuildO
     dirs.set(kind, sent)
   }
   if (job.config?.allowWasm !== true)
-    for (const blockDir of dirs.values()) await provideImageOf(client, blockDir, options).catch(options.onImageError)
+    for (const blockDir of dirs.values()) await provideImageOf(client, blockDir, options)
   const repeated = await repeatedJob(client, job)
   if (repeated?.partitioner === 'code') request.partitioner ||= 'code'
   const trust = options.trust ?? repeated?.verification.trust
@@ -74,13 +74,14 @@ function jobNamedBy(input: LocalJob['input']): string | undefined {
 async function provideImageOf(
   client: ApiClient,
   { dir, block: { manifest } }: BlockDirectory,
-  { frontend, signal = new AbortController().signal }: SendOptions
+  { frontend, signal = new AbortController().signal, onPullError }: BuildOptions
 ): Promise<void> {
   const { container, private_image: isPrivate, allow_wasm: allowsWasm } = manifest.platform_config
   if (manifest.platform !== 'docker' || container === undefined || isPrivate === true || allowsWasm === true) return
   const { pullImage, bringImage } = imageTools(frontend)
   const recipe = await recipeOf(dir, container, async () => await holdsImage(client, container))
-  await (recipe === undefined ? pullImage(client, container, signal) : bringImage(client, container, recipe, signal))
+  if (recipe === undefined) await pullImage(client, container, signal).catch(onPullError)
+  else await bringImage(client, container, recipe, signal)
 }
 
 /** Tells the partitioner "code" about the modes, symlinks and empty directories of the uploaded `input`. */

@@ -2,7 +2,7 @@ import { basename, resolve } from 'node:path'
 import type { ApiClient } from '../client/api-client.ts'
 import { requireIsolation } from '../client/isolation.ts'
 import type { JobRequest } from '../client/jobs-api.ts'
-import { type BlockDirectory, readBlock } from '../../data/blocks/block-directory.ts'
+import { type BlockDirectory, requireFittingTemplate } from '../../data/blocks/block-directory.ts'
 import { fieldsOfTemplate, withDefaults, withoutAlternatives } from '../../data/blocks/request-defaults.ts'
 import { realLocation, RootedDir } from '../../fs/rooted-dir.ts'
 import { locationOf } from '../../model/address.ts'
@@ -21,7 +21,7 @@ export interface RunRequest extends Omit<JobRequest, 'jobId' | 'run' | 'files'> 
   readonly output?: string
   /** the stored secret for these URLs */
   readonly secret?: string
-  /** send hidden files of the input and app to untrusted machines too; default false */
+  /** whether untrusted machines get hidden files of the input and app; if there are some, it must be given */
   readonly hidden?: boolean
   /** allow blocks on a local cluster without isolation, where they run with your privileges */
   readonly allowProcessIsolation?: boolean
@@ -30,7 +30,7 @@ export interface RunRequest extends Omit<JobRequest, 'jobId' | 'run' | 'files'> 
 /** Uploads a job's local blocks and input, and returns the request to submit. */
 export async function requestOf(
   client: ApiClient,
-  { input, output, secret, hidden = false, allowProcessIsolation, ...request }: RunRequest
+  { input, output, secret, hidden, allowProcessIsolation, ...request }: RunRequest
 ): Promise<JobRequest> {
   const dataSource = typeof input === 'string' ? locationOf(input, secret) : undefined
   const dataDestination = output === undefined ? undefined : locationOf(output, secret)
@@ -42,13 +42,14 @@ export async function requestOf(
   const blockDir = typeof app === 'object' ? app : undefined
   // A downloaded app's template must not weaken the privacy settings of a stored template.
   const template = (request.templateId ?? '') === '' ? blockDir?.template : undefined
+  if (blockDir !== undefined && template !== undefined) requireFittingTemplate(blockDir, request)
   const filled = withDefaults(request, withoutAlternatives(request, fieldsOfTemplate(template)))
   const engine = async (kind: 'partitioner' | 'assembler'): Promise<string | BlockDirectory | undefined> => {
     const name = filled[kind]
     if (request[kind] !== undefined || blockDir === undefined) return await blockNamed(name, kind)
     if (name?.startsWith('./') !== true) return name
     const dir = resolve(blockDir.dir, name)
-    return new RootedDir(blockDir.dir).contains(realLocation(dir)) ? await readDirectory(dir, kind) : name
+    return new RootedDir(blockDir.dir).contains(realLocation(dir)) ? await readBlockDir(UNATTENDED, dir, kind) : name
   }
   const job = {
     ...filled,
@@ -66,7 +67,7 @@ export async function requestOf(
     hidden,
     trust: request.config?.trust,
     approve: async block => (allowProcessIsolation === true ? undefined : await requireIsolation(client, block)),
-    onImageError: warnOfBuild
+    onPullError: warnOfPull
   })
 }
 
@@ -76,25 +77,16 @@ export async function pushedBlock(
   dir: string,
   { hidden, allowProcessIsolation }: Pick<RunRequest, 'hidden' | 'allowProcessIsolation'>
 ): Promise<BlockDirectory> {
-  const blockDir = await readDirectory(dir)
+  const blockDir = await readBlockDir(UNATTENDED, dir)
   if (allowProcessIsolation !== true) await requireIsolation(client, blockDir)
   return await sendableBlock(client, blockDir, { frontend: UNATTENDED, hidden })
 }
 
 async function blockNamed(name: string | undefined, kind: BlockKind): Promise<string | BlockDirectory | undefined> {
-  return name !== undefined && /^\.|[/\\]/.test(name) ? await readDirectory(name, kind) : name
+  return name !== undefined && /^\.|[/\\]/.test(name) ? await readBlockDir(UNATTENDED, name, kind) : name
 }
 
-async function readDirectory(dir: string, kind?: BlockKind): Promise<BlockDirectory> {
-  return await readBlockDir(UNATTENDED, dir, kind).catch(async (error: unknown) => {
-    const blockDir = await readBlock(dir, kind)
-    warnOfBuild(error)
-    return blockDir
-  })
-}
-
-/** Not an error: a program may have provided the image or the packages in another way. */
-function warnOfBuild(error: unknown): void {
+function warnOfPull(error: unknown): void {
   const { message, remedy } = asNightshiftError(error)
-  UNATTENDED.warn(`skipped a build step: ${message}; ${remedy}`)
+  UNATTENDED.warn(`the image was not pulled beforehand: ${message}; ${remedy}`)
 }

@@ -17,7 +17,7 @@ import { inParallel } from '../../util/in-parallel.ts'
 
 export interface SendOptions {
   readonly frontend: Frontend
-  /** send dotfiles to untrusted workers too */
+  /** whether untrusted workers get dotfiles; if there are some, it must be given */
   readonly hidden?: boolean | undefined
   readonly trust?: string | undefined
   /** the job starts later, when the user may have changed the input */
@@ -27,14 +27,13 @@ export interface SendOptions {
   readonly signal?: AbortSignal | undefined
 }
 
-/** Removes the files that this coordinator must not receive, and warns about them. */
+/** Removes the files that this coordinator must not receive. */
 export async function sendableBlock(
   client: ApiClient,
   blockDir: BlockDirectory,
-  { frontend, hidden: withHidden = false, trust }: SendOptions
+  { frontend, hidden: withHidden, trust }: SendOptions
 ): Promise<BlockDirectory> {
-  const { sent, leftOut } = await filterBlockFiles(client, blockDir, { trust, withHidden })
-  warnOfExcluded(frontend, blockDir.block.manifest.name, leftOut)
+  const sent = await filterBlockFiles(client, blockDir, { trust, withHidden })
   const secrets = sent.block.files.find(({ path }) => /(^|\/)\.env$/.test(path))
   if (secrets !== undefined)
     frontend.say(`app/${secrets.path} goes to all machines that run the app: is there a secret in it?`)
@@ -48,14 +47,13 @@ const UPLOAD_CONCURRENCY = 6
 export async function uploadInput(
   client: ApiClient,
   input: string,
-  { frontend, hidden: withHidden = false, trust, signal, needsCopy, out }: SendOptions
+  { frontend, hidden: withHidden, trust, signal, needsCopy, out }: SendOptions
 ): Promise<FileRef[]> {
   const source = await openSource(input, { signal })
   try {
     const files = out === undefined ? source.files : withoutOutput(frontend, source.files, input, out)
-    const { sent, leftOut } = await filterInputFiles(client, files, { input, trust, withHidden })
+    const sent = await filterInputFiles(client, files, { input, trust, withHidden })
     await requireApproval(frontend, input, await inputCapabilities(client, sent, trust)).catch(asUnreadableInput)
-    warnOfExcluded(frontend, 'the input', leftOut)
     const total = sent.reduce((sum, { size }) => sum + size, 0)
     return await frontend.transfer(
       'uploading the input',
@@ -101,12 +99,4 @@ function withoutOutput(
 function asUnreadableInput(error: unknown): never {
   if (!(error instanceof NightshiftError) || error.code !== 'NS_E_ISOLATION') throw error
   throw new NightshiftError('NS_E_INPUT_UNREADABLE', error.message, { remedy: error.remedy, cause: error })
-}
-
-function warnOfExcluded(frontend: Frontend, what: string, leftOut: readonly Pick<FileRef, 'path'>[]): void {
-  if (leftOut[0] === undefined) return
-  frontend.warn(
-    `left out ${counted(leftOut.length, 'hidden file')}, such as ${leftOut[0].path}, ` +
-      `as untrusted machines may get ${what}; --hidden sends them, as "hidden: true" does in a program`
-  )
 }

@@ -15,7 +15,7 @@ it('omits input symlinks to hidden files', async () => {
   await symlink('.keys', join(dir, 'more'))
   await symlink('a.txt', join(dir, 'data/c.txt'))
   const { files } = await openSource(dir)
-  const { sent } = await filterInputFiles({ isElsewhere: true } as ApiClient, files, {
+  const sent = await filterInputFiles({ isElsewhere: true } as ApiClient, files, {
     input: dir,
     trust: 'open',
     withHidden: false
@@ -37,7 +37,7 @@ it('rejects an app in which a hidden symlink points to an uploaded file', async 
   }
   for (const [name, target] of Object.entries({ '.env': 'app/.own', '.notes': 'notes', '.gone': 'nothing' }))
     await symlink(target, join(dir, name))
-  expect((await send()).sent.block.files.map(({ path }) => path)).toEqual(['lib/a', 'main.py'])
+  expect((await send()).block.files.map(({ path }) => path)).toEqual(['lib/a', 'main.py'])
 })
 
 it.runIf(process.platform === 'linux')(
@@ -51,7 +51,7 @@ it.runIf(process.platform === 'linux')(
         withHidden: false
       })
     await symlink('.env', apart)
-    expect((await send()).sent.block.files.map(({ path }) => path)).toEqual(['main.py'])
+    expect((await send()).block.files.map(({ path }) => path)).toEqual(['main.py'])
     await symlink('main.py', apart.normalize('NFC'))
     await expect(send()).rejects.toThrow('the same name, in different spellings')
   }
@@ -61,7 +61,7 @@ it('rejects a directory of only hidden files unless they are requested', async (
   const dir = await folder({ '.git/config': 'token', '.data': 'a' })
   const send = async (input: string, { isElsewhere = true, withHidden = false } = {}) => {
     const { files } = await openSource(input)
-    return (await filterInputFiles({ isElsewhere } as ApiClient, files, { input, trust: 'private', withHidden })).sent
+    return await filterInputFiles({ isElsewhere } as ApiClient, files, { input, trust: 'private', withHidden })
   }
   await expect(send(dir)).rejects.toThrow('has only hidden files')
   expect(await send(dir, { withHidden: true })).toHaveLength(2)
@@ -110,7 +110,7 @@ it('trusts a symlinked home directory', async () => {
   for (const input of [join(home, 'letters'), join(home, '.cache/example')]) {
     const { files } = await openSource(input)
     const options = { input, trust: 'open', withHidden: false }
-    expect((await filterInputFiles({ isElsewhere: true } as ApiClient, files, options)).sent).toHaveLength(1)
+    expect(await filterInputFiles({ isElsewhere: true } as ApiClient, files, options)).toHaveLength(1)
   }
 })
 
@@ -119,8 +119,8 @@ it('sends an input and an app through a typed symlink, without their dotfiles', 
   await symlink(await folder({ 'manifest.json': KIT, 'app/main.py': '', 'app/.env': 'KEY=1' }), input)
   const client = { isElsewhere: true } as ApiClient
   const options = { input, trust: 'open', withHidden: false }
-  const { sent } = await filterInputFiles(client, (await openSource(input)).files, options)
+  const sent = await filterInputFiles(client, (await openSource(input)).files, options)
   expect(sent.map(file => file.path)).toEqual(['app/main.py', 'manifest.json'])
   const app = await filterBlockFiles(client, await readBlock(input), options)
-  expect(app.sent.block.files.map(file => file.path)).toEqual(['main.py'])
+  expect(app.block.files.map(file => file.path)).toEqual(['main.py'])
 })

@@ -2,10 +2,13 @@
 import { mkdir, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import type { RunRequest } from '../../../src/index.ts'
+import { findCoordinator } from '../../../src/sdk/client/connect.ts'
 import type { JobView } from '../../../src/model/job.ts'
 import type { ResultEvent } from '../../../src/model/open-job.ts'
 import { CommandFolder, type Ended } from '../../support/command.ts'
 import { type LocalNetwork, localNetwork } from '../../support/network.ts'
+import { pushPython } from '../../support/push.ts'
 
 const COPY = `import os, sys
 text = open(os.environ["TASK_DIR"] + "/data.bin").read()
@@ -125,5 +128,66 @@ it("shows a failed task's error after any amount of progress output", async () =
   await put({ 'fail.in': 'fail' })
   const id = await succeed(`${RUN} --app copy --input fail.in --id-only`)
   expect((await cli(`job wait ${id}`)).stderr).toContain('ValueError: the real cause')
-  expect(await succeed(`job logs ${id}`)).toMatch(/step 0 .*output left out.*step 5999 .*ValueError: the real cause/s)
+  expect((await cli(`job logs ${id}`)).stderr).toMatch(
+    /step 0 .*output left out.*step 5999 .*ValueError: the real cause/s
+  )
+})
+
+describe('a job that would give a wrong or partial result', () => {
+  const run = async (request: RunRequest): Promise<Record<string, string>> => {
+    const client = await findCoordinator(join(network.dir, 'coordinator'))
+    const job = await client.run({ ...request, config: { replicas: 1 } })
+    const files = await job.results()
+    return Object.fromEntries(await Promise.all(files.map(async file => [file.name, await file.text()] as const)))
+  }
+
+  it("does not apply the sample's template to another script, nor let sum drop a file", async () => {
+    await succeed('app new mean', [])
+    await succeed(`${RUN} --app mean --input numbers.txt --out counted`)
+    expect(JSON.parse(await read('counted/total.json'))).toMatchObject({ lines: 1000 })
+    const script = COPY.replace('out.txt', 'a.csv')
+    await put({ 'mean/app/main.py': `${script}open(os.environ["TASK_RESULTS_DIR"] + "/a.json", "w").write("2")` })
+    const jobs = await jobCount()
+    await expectRefusal(`${RUN} --app mean --input numbers.txt`, 'NS_E_TEMPLATE_INVALID', '--assembler')
+    const request = { app: at('mean'), input: at('numbers.txt') }
+    await expect(run(request)).rejects.toMatchObject({ code: 'NS_E_TEMPLATE_INVALID' })
+    expect(await jobCount()).toBe(jobs)
+
+    const summed = { ...request, partitioner: 'passthrough', assembler: 'sum' }
+    await expect(run(summed)).rejects.toMatchObject({ remedy: expect.stringContaining('"extension"') })
+    expect(await run({ ...summed, params: { assembler: { extension: '.json' } } })).toEqual({ 'total.json': '2\n' })
+  })
+
+  it('asks whether a first row of numbers is a header', async () => {
+    const table = '1,10\n2,20\n3,30\n4,40\n5,50\n'
+    await put({ 'table.csv': table })
+    const line = `${RUN} --app copy --input table.csv --partitioner rows --param partitioner.count=3 --assembler`
+    await expectRefusal(`${line} concat`, 'NS_E_INPUT_UNREADABLE', '"header"')
+    await succeed(`${line} concat --param partitioner.header=false --out data-rows`)
+    await succeed(`${line} csv --param partitioner.header=true --out named-rows`)
+    expect([await read('data-rows/result.txt'), await read('named-rows/result.txt')]).toEqual([table, table])
+  })
+
+  it('asks what to do with hidden input', async () => {
+    await put({ 'zarr/.zarray': 'shape', 'zarr/0': 'values' })
+    await expectRefusal(`${RUN} --app copy --input zarr`, 'NS_E_USAGE', '--no-hidden')
+    await succeed(`${RUN} --app copy --input zarr --no-hidden --out visible`)
+    expect(await read('visible/out.txt')).toBe('values')
+    const request = { app: at('copy'), input: at('zarr') }
+    await expect(run(request)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+    expect(await run({ ...request, hidden: true })).toEqual({ 'out_0.txt': 'shape', 'out_1.txt': 'values' })
+  })
+
+  it('needs the consent of the manifest for numpy in WebAssembly', async () => {
+    const files = { 'python-packages/numpy/__init__.py': '' }
+    const request = { input: Buffer.from('1') }
+    const refused = await pushPython(network.api, 'app', COPY, { files })
+    await expect(run({ ...request, app: refused })).rejects.toMatchObject({ code: 'NS_E_PACKAGES' })
+    const allowed = await pushPython(network.api, 'app', COPY, { files, config: { allow_int32: true } })
+    expect(await run({ ...request, app: allowed })).toEqual({ 'out.txt': '1' })
+    await succeed('app new arrays', [])
+    await put({ 'arrays/app/python-packages/numpy/__init__.py': '' })
+    await expectRefusal('app test arrays', 'NS_E_PACKAGES', '--requirements', [])
+    await expectRefusal(`${RUN} --app arrays --input numbers.txt`, 'NS_E_PACKAGES', 'allow_int32')
+  })
 })
