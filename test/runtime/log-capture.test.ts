@@ -11,8 +11,8 @@ function capture(limit: number, pieces: readonly Uint8Array[]) {
   return { ...logs.end(), forwarded }
 }
 
-it('keeps a stream whole, or its start and its end with a mark between', () => {
-  fc.assert(
+it('keeps a stream whole, or its start and its end with a mark between', async () => {
+  await fc.assert(
     fc.property(fc.integer({ min: 1, max: 20 }), fc.array(fc.string({ maxLength: 30 })), (half, pieces) => {
       const all = pieces.join('')
       const truncated = all.length > 2 * half

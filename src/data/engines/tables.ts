@@ -40,7 +40,8 @@ const ROW_FORMAT = {
   header: {
     type: 'boolean',
     description:
-      'Repeat the first row of a file in each of its chunks; if not given, true for csv and tsv, unless that row has numbers'
+      'Repeat the first row of a file in each of its chunks; ' +
+      'if not given, true for csv and tsv, unless that row has numbers'
   },
   format: {
     enum: ['auto', 'lines', 'csv', 'tsv', 'jsonl', 'fasta', 'fastq'],

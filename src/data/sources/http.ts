@@ -57,7 +57,10 @@ export function openHttp(location: HttpLocation, { dispatcherUntil }: Connection
     )
 
   async function* read(start: number, signal: AbortSignal): AsyncGenerator<Uint8Array> {
-    if (start > 0 && version !== undefined) return yield* readRest(start, version, signal)
+    if (start > 0 && version !== undefined) {
+      yield* readRest(start, version, signal)
+      return
+    }
     const response = await get({}, signal)
     if (start === 0) {
       version = versionOf(response)
