@@ -59,6 +59,7 @@ await copyFile(join(root, 'src/commands/python-env/probe.py'), join(dist, 'stati
 await copyFile(join(root, 'src/commands/client/isolated/runner.sh'), join(dist, 'static/map-runner.sh'))
 await copyFile(join(root, 'src/commands/runtime/observer/observer.pl'), join(dist, 'static/observer.pl'))
 await writeFile(join(dist, 'static/commit'), currentCommit())
+await copyFile(join(root, 'src/commands/client/xattrs.pl'), join(dist, 'static/xattrs.pl'))
 await copyFile(join(root, 'src/commands/runtime/launcher.pl'), join(dist, 'static/launcher.pl'))
 await copyFile(join(root, 'src/commands/runtime/fuse/relay.pl'), join(dist, 'static/fuse-relay.pl'))
 await writeNotices(root, dist, [...chunks.flatMap(chunk => chunk.moduleIds), ...pageModules, ...tabModules])

@@ -22,8 +22,12 @@ const COMMAND_FAILURES: Record<
   ],
   NEEDS_CALLER: ["It needs something that only the caller's machine has.", 'Run `nightshift up --worker` there.'],
   NOT_REPEATED: [
-    'It was cut short after it had connected to something, and `--retries` allows no further run.',
+    'It was cut short after it had connected to something, and only `--retries` allows a further run.',
     'Check what it has done there, then use `--resume-failed`.'
+  ],
+  WRITE_REFUSED: [
+    'It exited with 0, but had tried to write outside its writable directories.',
+    'Add `--write DIR`, or use `--in-place`.'
   ],
   START_FAILED: ['The Python interpreter did not start.', 'Correct the cause that its output shows.'],
   PROCESS_EXITED: ['The Python interpreter ended during a call.', 'Submit the call again.']

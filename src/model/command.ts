@@ -56,18 +56,19 @@ export const CommandJobSpecSchema = Type.Object(
     umask: Type.Optional(Type.Integer({ minimum: 0, maximum: 0o777 })),
     /** existing directories outside `cwd` whose changes are recorded too */
     writable: Type.Optional(Type.Array(AbsolutePath, { maxItems: LIMITS.writableDirectories })),
+    /** default: true */
     network: Type.Optional(Type.Boolean()),
     /** no sandbox, no change set, and no rerun after a machine is lost */
     inPlace: Type.Optional(Type.Boolean()),
     /** `local`: only the caller's machine. `remote`: only the others. Default: all own machines */
     placement: Type.Optional(Choice(['local', 'remote'])),
-    /** leaves out machines that would get a snapshot instead of seeing the caller's file system */
+    /** leaves out machines that cannot see the caller's file system, even if the job shares a snapshot */
     needsView: Type.Optional(Type.Boolean()),
     /** commands at a time on all machines together; may exceed their slots. Default: one per slot */
     parallel: Type.Optional(Type.Integer({ minimum: 1, maximum: LIMITS.parallelCommands })),
     /** a slot starts its next command only after the client has acknowledged the last result */
     lockstep: Type.Optional(Type.Boolean()),
-    /** runs of a failing command; default 2, in place 1 */
+    /** how many runs of a command may fail, or connect to something outside it; default 1 */
     tries: Type.Optional(Type.Integer({ minimum: 1, maximum: 100 })),
     /** default: only 0 */
     okCodes: Type.Optional(OkCodes),
@@ -110,14 +111,14 @@ export const CommandJobSpecSchema = Type.Object(
     ),
     /** send `output` events while commands run */
     liveOutput: Type.Optional(Type.Boolean()),
-    /** how many runs of a command may connect to something outside it, whatever they are repeated for. Default: any */
-    maxOutsideRuns: Type.Optional(Type.Integer({ minimum: 1, maximum: 100 })),
     /** the caller's soft resource limits, by their names in /proc/self/limits; -1 is unlimited */
     resourceLimits: Type.Optional(Type.Record(Type.String(), Type.Integer({ minimum: -1 })))
   },
   closed
 )
 export type CommandJobSpec = Static<typeof CommandJobSpecSchema>
+
+export const DEFAULT_TRIES = 1
 
 export const SHARING_MODES = ['all', 'project', 'snapshot'] as const
 
@@ -247,12 +248,20 @@ interface Attributes {
   readonly mtimeMs: number
 }
 
+/** How a written file relates to the one that it replaces, whose ACL and extended attributes it otherwise keeps. */
+export interface FileIdentity {
+  /** the command has removed the earlier file, or renamed this one over it */
+  readonly isNewInode?: boolean | undefined
+  /** by name: the value in hex, or null to remove the attribute */
+  readonly xattrs?: Readonly<Record<string, string | null>> | undefined
+}
+
 /**
  * One step of a change set. `path` is relative inside the job's directory and absolute outside it. Steps apply in
  * order: a directory is created before its entries and removed after them.
  */
 export type PathChange = { readonly path: string } & (
-  | ({ readonly kind: 'file'; readonly content: ContentRef } & Attributes)
+  | ({ readonly kind: 'file'; readonly content: ContentRef } & Attributes & FileIdentity)
   /** the file's first `baseSize` bytes are unchanged, and `content` follows them */
   | ({ readonly kind: 'append'; readonly baseSize: number; readonly content: ContentRef } & Attributes)
   /** a file with the same content as before */
@@ -260,6 +269,9 @@ export type PathChange = { readonly path: string } & (
   /** a new directory, or one with a new mode */
   | ({ readonly kind: 'directory' } & Attributes)
   | { readonly kind: 'symlink'; readonly target: string; readonly mtimeMs: number }
+  /** a further name for the file at `target`, which is spelled like `path` */
+  | { readonly kind: 'link'; readonly target: string }
+  | ({ readonly kind: 'fifo' } & Attributes)
   /** a file, a symlink, or a directory that is empty by now */
   | { readonly kind: 'remove' }
 )
@@ -276,6 +288,10 @@ export interface FileAccess {
   readonly isRedirection?: boolean | undefined
   /** it held an exclusive lock when it wrote */
   readonly wasGuarded?: boolean | undefined
+  /** it has created the file by a call that fails if the name exists */
+  readonly isExclusive?: boolean | undefined
+  /** it has renamed the file into a temporary or cache directory that lacked it, as programs fill their caches */
+  readonly isCacheEntry?: boolean | undefined
 }
 
 /** Identifies a version of a file in every kind of view. A copy keeps neither the inode nor the exact time. */
@@ -294,6 +310,7 @@ export interface CommandFailure {
     | 'WORKER_LOST'
     | 'NEEDS_CALLER'
     | 'NOT_REPEATED'
+    | 'WRITE_REFUSED'
     // only in persistent jobs
     | 'START_FAILED'
     | 'PROCESS_EXITED'
@@ -341,10 +358,8 @@ export interface CommandResult {
   readonly missesFile?: boolean | undefined
   /** what differed from a run in the shell, for the user */
   readonly notes?: readonly string[]
-  /** the first paths that it left in its private temporary directory; with a `failure`, the first files it wrote */
+  /** with a `failure`, the first files that it wrote; of a persistent process, those left in a temporary directory */
   readonly discarded?: readonly string[]
-  /** files with hard links or extended attributes, which `changes` cannot express */
-  readonly uncarried?: readonly { readonly path: string; readonly what: 'links' | 'xattrs' }[] | undefined
   /** of a persistent process: a frame for each call that it completed */
   readonly replies?: ContentRef | undefined
   /** of a persistent process: one of the replies is this error */

@@ -27,7 +27,7 @@ export const MapParametersSchema = Type.Object(
     basefiles: Texts('files and directories that every command needs'),
     env: Type.Optional(Type.Record(Type.String(), Type.String(), { description: 'added to the environment' })),
     write: Texts('further directories that commands may write to'),
-    network: Flag('commands may use the network'),
+    network: Flag('commands may use the network; default: true, unless they are isolated'),
     overwrite: Flag('make no .old backups'),
     inPlace: Flag('run in the real directory, without sandbox or transaction'),
     isolated: Flag('run as a stored job, with only the named files'),

@@ -101,7 +101,18 @@ export type Intent =
   | { readonly kind: 'loopback' | 'outside' }
   /** a connection to a port on which nothing listens there. It counts only if something does on the caller's machine */
   | { readonly kind: 'loopback'; readonly unusedPort: number }
+  /** an exclusive lock, or the exclusive creation of a file */
   | { readonly kind: 'lock'; readonly path: string }
+  /** the creation of a directory. It does not wait for the command that has the name, but is told so */
+  | { readonly kind: 'claim'; readonly path: string }
+
+/** The answer to an intent. */
+export interface Grant {
+  /** an earlier holder of the lock or name has committed changes */
+  readonly isBehind?: boolean | undefined
+  /** another command has created the directory */
+  readonly isTaken?: boolean | undefined
+}
 
 export interface Assignment {
   readonly command: CommandSpec
@@ -200,8 +211,8 @@ export type SchedulingMessage =
   | { readonly type: 'recall'; readonly seqs: readonly number[] }
   /** kill the command and return it; with `isInterrupt` it gets SIGINT and a moment to handle it */
   | { readonly type: 'cancel'; readonly seq: number; readonly isInterrupt?: boolean }
-  /** answers `intent`. `isBehind`: an earlier holder of the lock has committed changes */
-  | { readonly type: 'permit'; readonly seq: number; readonly id: string; readonly isBehind?: boolean }
+  /** answers `intent`. `claimed`: the directory, which is also taken if the caller's machine has it */
+  | ({ readonly type: 'permit'; readonly seq: number; readonly id: string; readonly claimed?: string } & Grant)
   /** report these held commands like assigned ones */
   | { readonly type: 'adopt'; readonly seqs: readonly number[] }
   /** delete these results, and kill those of the commands that were not adopted */
@@ -256,7 +267,8 @@ export type WorkerJobMessage =
       readonly run: string
       readonly intent: Intent
     }
-  | { readonly type: 'unlocked'; readonly seq: number; readonly path: string }
+  /** It has released a lock or removed a name that it had created. `hasChanges`: meanwhile it has changed files */
+  | { readonly type: 'unlocked'; readonly seq: number; readonly path: string; readonly hasChanges: boolean }
   /** the worker's lifetime is over, and this command is still running */
   | { readonly type: 'cut-off'; readonly seq: number; readonly ranMs: number }
   /** with `wasAttempt`, they count as attempts */

@@ -9,7 +9,7 @@ const EMPTY = { size: 0, data: '' }
 
 /** Two commands run on the desktop, and the laptop is idle. */
 function startJob(spec: Partial<CommandJobSpec> = {}) {
-  const scheduler = new CommandScheduler({ name: 'test', cwd: '/', env: {}, network: true, ...spec })
+  const scheduler = new CommandScheduler({ name: 'test', cwd: '/', env: {}, ...spec })
   const join = (name: string): JobMachine => {
     const machine = scheduler.join(name, { name, slots: 2, memoryMiB: 1024, isSuspended: false }, 0)
     const holdings = { commands: [], slots: [], revoked: [], isIntact: false }
@@ -22,6 +22,7 @@ function startJob(spec: Partial<CommandJobSpec> = {}) {
       if (effect.kind !== 'send') return []
       const { message, machine } = effect
       if (message.type === 'run') return `run ${message.assignment.command.seq} on ${machine.peer}`
+      if (message.type === 'permit' && message.isTaken === true) return `taken ${message.seq}`
       return 'seq' in message ? `${message.type} ${message.seq}` : []
     })
   const desktop = join('desktop')
@@ -36,10 +37,10 @@ function startJob(spec: Partial<CommandJobSpec> = {}) {
 }
 
 it.each([
-  [undefined, 'run 1 on laptop'],
-  [1, 'NOT_REPEATED 1']
-])('waits longer for an unreachable command that has connected, with a limit of %s', (maxOutsideRuns, outcome) => {
-  const { scheduler, desktop, plan, ask } = startJob({ maxOutsideRuns })
+  [2, 'run 1 on laptop'],
+  [undefined, 'NOT_REPEATED 1']
+])('waits longer for an unreachable command that has connected, with %s tries', (tries, outcome) => {
+  const { scheduler, desktop, plan, ask } = startJob({ tries })
   expect(ask(1, { kind: 'outside' })).toEqual(['permit 1'])
   scheduler.adoption.leave(desktop, 1000)
   expect([plan(100_000), plan(200_000)]).toEqual([['run 2 on laptop'], [outcome]])
@@ -53,7 +54,7 @@ it('never copies a paused command that has connected', () => {
 })
 
 it('stops a second run on the same worker before it connects, but answers the first one twice', () => {
-  const { scheduler, desktop, plan, ask } = startJob({ maxOutsideRuns: 1 })
+  const { scheduler, desktop, plan, ask } = startJob()
   const answers = ['first', 'first', 'second'].flatMap(run => ask(1, { kind: 'outside' }, run))
   scheduler.returned(desktop, [1])
   expect([...answers, ...plan()]).toEqual(['permit 1', 'permit 1', 'cancel 1', 'NOT_REPEATED 1'])
@@ -71,6 +72,16 @@ it('passes a lock on only when the result of its holder is committed', () => {
   expect(plan()).toEqual(['done 1'])
   scheduler.acknowledge(1)
   expect(plan()).toEqual(['permit 2'])
+})
+
+it('gives a directory to one command, and makes the other wait only once it is removed', () => {
+  const { scheduler, desktop, plan, ask } = startJob()
+  const claim = { kind: 'claim', path: '/a' } as const
+  expect([1, 2].flatMap(seq => ask(seq, claim))).toEqual(['permit 1', 'taken 2'])
+  scheduler.handle(desktop, { type: 'unlocked', seq: 1, path: '/a', hasChanges: true }, 0)
+  expect(ask(2, claim)).toEqual([])
+  scheduler.returned(desktop, [1])
+  expect(plan()).toContain('permit 2')
 })
 
 it('restarts one of two commands that wait for the locks of each other', () => {

@@ -72,7 +72,7 @@ export async function commandRequestOf(
     ...pick(options, ['chunk', 'cores', 'gpus', 'priority', 'budget', 'halt', 'okCodes']),
     ...pick(options, VERIFICATION_OPTIONS),
     envNames: options.env?.flatMap(names => names.split(',')),
-    network: options.network ?? (isOnline && 'implied'),
+    network: options.network ?? (isOnline && context.mode === 'isolated' ? 'implied' : undefined),
     tries: options.retries,
     timeoutS: typeof timeout === 'number' ? timeout : undefined,
     timeoutFactor: typeof timeout === 'object' ? timeout.factor : undefined,
@@ -113,7 +113,7 @@ async function expand(words: MapWords, options: MapOptions, context: Context): P
   if (isPiped) return await expandBlocks(request, options, context, stdin)
   const lines = { ...request, stdin: stdin.data }
   if (!stdin.isOpen || !isPlainList(stdin.head, request.delimiter)) return { expansion: await expandCommands(lines) }
-  return await firstOf(expandOpenLines(lines, options.network === true))
+  return await firstOf(expandOpenLines(lines))
 }
 
 /** Checks a command line without reading its input, and returns where that comes from. */

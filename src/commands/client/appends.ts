@@ -8,6 +8,7 @@ import { syncPathsNow } from '../../fs/sync.ts'
 import { orUndefined } from '../../util/fallible.ts'
 import { osPath } from '../../util/os-string.ts'
 import type { AppendedRange, Commit, Journal } from './journal.ts'
+import { copyXattrs } from './xattrs.ts'
 
 const HASH_CHARS = 16
 
@@ -35,6 +36,8 @@ export function rewrite(journal: Journal, path: string, parts: readonly FileRang
     closeSync(fd)
   }
   setAttributes(staged, { mode: current === undefined ? undefined : current.mode & 0o7777 })
+  const [problem] = copyXattrs([{ staged, source: path }]).values()
+  if (problem !== undefined) throw new Error(`the ACL or extended attributes of ${path} cannot be kept: ${problem}`)
   syncPathsNow([staged, dirname(staged)])
   return { op: 'install', path, from: staged, expected: stampOf(current) }
 }

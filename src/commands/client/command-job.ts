@@ -12,7 +12,7 @@ import { directExec } from './template/direct-exec.ts'
 import { ConflictResolver } from './conflicts/resolver.ts'
 import { keepEarlierTry } from './earlier-tries.ts'
 import { eventGroups } from './event-groups.ts'
-import { jobSpec, maxOutsideRuns } from './job-spec.ts'
+import { jobSpec } from './job-spec.ts'
 import { commandLabel } from './notices.ts'
 import type { CommandSession } from './session.ts'
 import type { PlannedTask } from './tasks.ts'
@@ -92,7 +92,7 @@ export class CommandJob<C extends FilledCommand> {
     this.#client = client
     this.#request = request
     this.#session = session
-    this.#resolver = new ConflictResolver(session, maxOutsideRuns(request))
+    this.#resolver = new ConflictResolver(session, request.tries)
     this.#tasks = new Map(tasks.map(task => [task.command.seq, task]))
     const connect = async (): Promise<JobClient> => (this.#client = await client.reconnect())
     this.#following = { connect, signal: session.signal, onAway: session.events.onAway }

@@ -8,6 +8,7 @@ import { rangesOf, rewrite } from './appends.ts'
 import { CommitLog } from './commit-log.ts'
 import type { Commit, DeferredWrite } from './journal.ts'
 import { type Author, type Change, FileTransaction, type CommitContext } from './transaction.ts'
+import { copyXattrs } from './xattrs.ts'
 
 interface Prepared {
   readonly transaction: FileTransaction
@@ -18,6 +19,19 @@ interface Prepared {
 type Writer = Pick<DeferredWrite, 'key' | 'seq' | 'rank'>
 
 const inOrder = (a: Writer, b: Writer): number => (a.rank ?? 0) - (b.rank ?? 0) || a.seq - b.seq
+
+/** Gives the staged files their ACLs and extended attributes. Fails the transactions for which that is not possible. */
+function withXattrs(group: readonly Prepared[]): Prepared[] {
+  const errors = copyXattrs(group.flatMap(({ transaction }) => transaction.xattrCopies))
+  return group.filter(({ transaction, onCommitted }) => {
+    const failed = transaction.xattrCopies.find(({ staged }) => errors.has(staged))
+    if (failed === undefined) return true
+    transaction.discard()
+    const cause = errors.get(failed.staged)
+    onCommitted(`the ACL or extended attributes of ${failed.path} cannot be kept: ${cause}; use --in-place`)
+    return false
+  })
+}
 
 /** Commits change sets in groups, which share one write to the journal. One call at a time. */
 export class Committer {
@@ -70,8 +84,8 @@ export class Committer {
   }
 
   async flush(): Promise<void> {
-    const group = this.#prepared
-    if (group.length === 0) return
+    if (this.#prepared.length === 0) return
+    const group = withXattrs(this.#prepared)
     this.#prepared = []
     this.#claimed.clear()
     this.#unflushed.clear()
@@ -215,7 +229,8 @@ export class Committer {
       !isRead && head?.stamp === stampOf(current) ? { ...head, content: { file: path, start: 0, size } } : undefined
     const parts = first === undefined ? writes : [first, ...writes].sort(inOrder)
     // A running command that has found the file empty must go on seeing it so, or a second header goes unnoticed.
-    const isInPlace = first === undefined ? !(isRead && current?.size === 0) : first === parts[0]
+    const keepsInode = first === undefined ? !(isRead && current?.size === 0) : first === parts[0]
+    const isInPlace = keepsInode || (current?.nlink ?? 1) > 1
     const contentOf = ({ content }: Pick<DeferredWrite, 'content'>): DeferredWrite['content'] => content
     return {
       keys: writes.map(({ key }) => key),

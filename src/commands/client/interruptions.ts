@@ -1,7 +1,8 @@
 // What a client does when the coordinator has lost its record of which commands had started.
+import { DEFAULT_TRIES } from '../../model/command.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import { maxOutsideRuns } from './job-spec.ts'
 import type { Notices } from './notices.ts'
+import type { CommandRunOptions } from './types.ts'
 
 export function interruptedInPlace(cause: unknown): NightshiftError {
   return new NightshiftError('NS_E_JOB_STATE', 'the coordinator restarted while commands ran in place', {
@@ -11,9 +12,9 @@ export function interruptedInPlace(cause: unknown): NightshiftError {
 }
 
 /** @throws NS_E_ABORTED if no request may be repeated */
-export function reportUnknownEffects(request: Parameters<typeof maxOutsideRuns>[0], notices: Notices): void {
+export function reportUnknownEffects({ tries = DEFAULT_TRIES }: CommandRunOptions, notices: Notices): void {
   const problem = 'the job was interrupted, and it is not known which unfinished commands had sent requests'
-  if (maxOutsideRuns(request) !== 1) return notices.line(`${problem}; they ran again`)
+  if (tries > 1) return notices.line(`${problem}; they ran again`)
   throw new NightshiftError('NS_E_ABORTED', problem, {
     remedy: 'check that, then run the same line with --resume; after "nightshift up", jobs keep such a record'
   })

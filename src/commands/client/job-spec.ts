@@ -34,12 +34,11 @@ export function jobSpec<C extends FilledCommand>(
     forwardEnv: [...envNames, NESTING_VARIABLE],
     umask: process.umask(),
     writable: request.inPlace === true ? [] : [...writableDirectories(context.list, write)],
-    network: network === true || network === 'implied',
+    network: network !== false,
     inPlace: request.inPlace,
     placement: request.placement,
     parallel: jobs === undefined ? undefined : Math.min(jobs, LIMITS.parallelCommands),
     needsView: request.isChained,
-    maxOutsideRuns: maxOutsideRuns(request),
     resourceLimits: request.resourceLimits ?? softLimits(),
     lockstep: (needsFreshView && request.inPlace !== true) || request.halt !== undefined,
     tries: request.tries,
@@ -55,11 +54,6 @@ export function jobSpec<C extends FilledCommand>(
     checkpoint: hasCheckpoints(request) ? { intervalMs: scaled(request.checkpointIntervalS, 1000) } : undefined,
     liveOutput: events.onLiveOutput !== undefined
   }
-}
-
-/** A workflow's engine retries failures itself, so its single try is no limit that the user has set. */
-export function maxOutsideRuns({ tries, isChained }: Pick<CommandRequest, 'tries' | 'isChained'>): number | undefined {
-  return isChained === true ? undefined : tries
 }
 
 /** See `sharingOf` and `localhostOf`. */

@@ -6,6 +6,7 @@ import { isAlive, processMark } from '../../runtime/processes.ts'
 import { type Stamp, stampAt, tryStat } from '../../fs/entries.ts'
 import { osPath } from '../../util/os-string.ts'
 import { applyOperation, type FileRange, type Operation } from '../../fs/operations.ts'
+import type { FileIdentity } from '../../model/command.ts'
 import { errorMessage } from '../../model/errors.ts'
 import { newJobId } from '../../model/ids.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
@@ -30,7 +31,7 @@ export interface Effect {
 }
 
 /** A write to a file that several commands may share. It waits in the spool until the run ends. */
-export interface DeferredWrite {
+export interface DeferredWrite extends FileIdentity {
   readonly id: string
   readonly key: string
   readonly seq: number

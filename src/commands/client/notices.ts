@@ -11,6 +11,9 @@ const TEXTS = {
   keptBeside: (files: string) => `kept your ${files}, and wrote the result as .new; --overwrite replaces such files`,
   conflict: (files: string) =>
     `several commands wrote ${files}: each version is kept, with a number; {#} in a name tells them apart`,
+  overwritten: (files: string) =>
+    `several commands wrote ${files}: the last version stays, and the others are kept as .old unless --overwrite is ` +
+    'given; {#} in a name tells them apart',
   unseen: (files: string) =>
     `another machine wrote ${files} anew, as it was not sent there (--basefile sends a file); ` +
     'the previous version is kept as .old',
@@ -25,22 +28,18 @@ const TEXTS = {
   sameOpening: (files: string) =>
     `several commands began ${files} with the same line; if that is a header, write it before the job`,
   repeated: (_: string, commands: ReadonlySet<string>) =>
-    `the requests of ${counted(commands.size, 'command')} may have been sent more than once, which --retries 1 ` +
-    `prevents: ${firstOf(commands)}`,
+    `the requests of ${counted(commands.size, 'command')} may have been sent more than once, as --retries ` +
+    `allows: ${firstOf(commands)}`,
   laterTry: (_: string, tries: ReadonlySet<string>) =>
     `some commands succeeded only at a later try: ${firstOf(tries)}. ` +
     'If such a code means success, name it in --ok-codes',
   earlierOutput: (directory: string) => `what their earlier tries printed and wrote is in ${directory}`,
   reranForEdit: (files: string) => `${files} changed while a command was changing it too, so that command ran again`,
   keptEdit: (files: string) => `${files} changed after a command had written it; that version is kept as .old`,
-  keptRemoved: (files: string) => `kept the removed ${files} as .old, as files that the command wrote were discarded`,
   unfinished: (files: string) => `what an interrupted call of this command had yet to write is in ${files}`,
   notUndone: (files: string) =>
     `${files} still holds what commands that now run again wrote before; to be rid of it, start without --resume`,
   backupAsInput: (files: string) => `the inputs include ${files}, which map kept as a backup; --overwrite makes none`,
-  links: (files: string) => `${files} was written without its hard links; --in-place keeps them`,
-  xattrs: (files: string) => `the extended attributes or ACLs of ${files} were not kept; --in-place keeps them`,
-  group: (files: string) => `the group of ${files} could not be kept; --in-place keeps it`,
   notRemoved: (files: string) => `did not remove ${files}, which has content that the removing command did not see`,
   undeclared: (files: string) =>
     `${files} went to ${FROM_OTHERS}/, as the command does not name such files; ` +
@@ -49,10 +48,8 @@ const TEXTS = {
   autoLoaded: (files: string) =>
     `${files} left out: other programs load such files, so they are accepted only from your own machines, ` +
     'and from an image only with --overwrite',
-  discarded: (files: string) =>
-    `discarded ${files} with the command's private temporary or cache directory; --write DIR keeps writes to DIR`,
   cutShort: (files: string) =>
-    `discarded ${files}, as the command was killed; --in-place writes files at once, and --checkpoint saves state`
+    `discarded ${files}, as the command was killed or refused; --in-place writes files at once, and --checkpoint saves state`
 } as const
 
 /** "a.txt and 2 other files" */
@@ -85,7 +82,8 @@ export class Notices {
 
   /** @param earlier those of earlier runs of the job, which `onAdded` has stored */
   constructor(earlier: readonly CommandNotice[] = [], onAdded?: (notice: CommandNotice) => void) {
-    for (const notice of earlier) this.#add(notice)
+    // A journal may hold kinds of notices that no longer exist.
+    for (const notice of earlier) if (notice[0] === 'line' || notice[0] in TEXTS) this.#add(notice)
     this.#onAdded = onAdded
   }
 

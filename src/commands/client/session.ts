@@ -10,7 +10,7 @@ import type { FilledCommand, CommandEvents, CommandOutcome, CommandOutput, Comma
 /** What a backend hands over for one command. */
 export interface BackendResult extends Pick<
   Author,
-  'origin' | 'wasSent' | 'hasDiscarded' | 'hasActedOutside' | 'rank'
+  'origin' | 'wasSent' | 'hasActedOutside' | 'rank'
 > {
   readonly ending: StoredCommandOutcome
   readonly changes: readonly Change[]

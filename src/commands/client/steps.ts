@@ -107,9 +107,7 @@ export class StepRunner {
       cores,
       gpus,
       memoryGiB: memoryMiB === undefined ? undefined : memoryMiB / 1024,
-      network: true,
-      overwrite: true,
-      tries: 1
+      overwrite: true
     }
     let problem = 'its job was aborted'
     let shownReason: string | undefined

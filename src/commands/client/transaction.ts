@@ -1,3 +1,4 @@
+import { execFileSync } from 'node:child_process'
 import * as fs from 'node:fs'
 import { dirname, extname, resolve } from 'node:path'
 import { stampOf, tryLstat, tryStat } from '../../fs/entries.ts'
@@ -6,6 +7,7 @@ import { osPath } from '../../util/os-string.ts'
 import { backupName, type Operation, readRange, removal, setAttributes, withSuffix } from '../../fs/operations.ts'
 import { isInRepositoryMetadata } from '../../fs/repository.ts'
 import { enclosingDirectory, RootedDir } from '../../fs/rooted-dir.ts'
+import { accessStamp, type FileIdentity } from '../../model/command.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { isHidden } from '../../model/paths.ts'
 import { replacementMode } from '../../fs/replace-file.ts'
@@ -15,13 +17,15 @@ import { FROM_OTHERS, type Notices } from './notices.ts'
 import type { PlacedFiles } from './placed-files.ts'
 import type { TaskList } from './tasks.ts'
 import type { CommandOutput } from './types.ts'
+import { haveSameContent, keepOwnership, stage } from './staged-files.ts'
+import type { XattrCopy } from './xattrs.ts'
 
 export interface Content extends CommandOutput {
   /** a file with exactly this content that may be moved away */
   readonly movable?: string | undefined
 }
 
-interface Attributes {
+interface Attributes extends FileIdentity {
   readonly mode?: number | undefined
   readonly modifiedMs?: number | undefined
 }
@@ -31,9 +35,14 @@ export type Change = { readonly path: string } & Attributes &
   (
     | { readonly kind: 'file'; readonly content: Content; readonly isExecutable?: boolean }
     | { readonly kind: 'append'; readonly content: Content; readonly baseSize: number }
-    | { readonly kind: 'symlink'; readonly target: string }
-    | { readonly kind: 'attributes' | 'directory' | 'remove' }
+    | { readonly kind: 'symlink' | 'link'; readonly target: string }
+    | { readonly kind: 'attributes' | 'directory' | 'fifo' | 'remove' }
   )
+
+/** Where a staged file's attributes come from. */
+interface Lineage extends FileIdentity {
+  readonly renamed?: string | undefined
+}
 
 type Write = Extract<Change, { kind: 'file' | 'append' }>
 
@@ -69,8 +78,6 @@ export interface Author {
   readonly hasFailed: boolean
   /** for a command on another machine: whether it was sent a file */
   readonly wasSent?: ((path: string) => boolean) | undefined
-  /** files that it wrote were thrown away, and may be the only copies of those that it removed */
-  readonly hasDiscarded?: boolean | undefined
   readonly hasActedOutside?: boolean | undefined
   /** see `DeferredWrite` */
   readonly rank?: number | undefined
@@ -86,6 +93,8 @@ export class FileTransaction {
   readonly effects: Effect[] = []
   readonly deferred: DeferredWrite[] = []
   readonly staged: string[] = []
+  /** for the committer to apply before the operations */
+  readonly xattrCopies: (XattrCopy & { readonly path: string })[] = []
   /** files that count as results afterwards, and not as the user's */
   readonly results: string[] = []
   /** every path that its operations create or remove */
@@ -97,7 +106,13 @@ export class FileTransaction {
   readonly #removed = new Set<string>()
   /** after the rest: removals, so that a failed write loses nothing, and the modes of directories */
   readonly #last = new Map<string, Operation>()
+  /** the files that it removes, by size and time, which a renamed file keeps */
+  readonly #removedFiles = new Map<string, string>()
+  /** by path: the staged file that will be there */
+  readonly #installed = new Map<string, string>()
   #paths: ReadonlySet<string> = new Set()
+  /** the files that get further names */
+  #linked: ReadonlySet<string> = new Set()
 
   constructor(context: CommitContext, author: Author) {
     this.#context = context
@@ -108,6 +123,7 @@ export class FileTransaction {
   async prepare(changes: readonly Change[]): Promise<void> {
     const written = changes.filter(({ kind }) => kind !== 'remove')
     this.#paths = new Set(written.map(({ path }) => resolve(this.#root.path, path)))
+    this.#linked = new Set(written.flatMap(change => (change.kind === 'link' ? this.#root.locate(change.target) : [])))
     try {
       await this.#removeAll(changes.filter(({ kind }) => kind === 'remove').map(({ path }) => this.#root.locate(path)))
       for (const change of written) await this.#add(change)
@@ -139,6 +155,22 @@ export class FileTransaction {
         setAttributes(staged, { modifiedMs })
         return await this.#install(path, staged)
       }
+      case 'link': {
+        const target = this.#root.locate(change.target)
+        await this.#context.sync(target)
+        const source = this.#installed.get(target) ?? target
+        if (tryLstat(source)?.ino === this.#current(path)?.ino) return
+        const staged = this.#stagingPath(path)
+        fs.linkSync(osPath(source), osPath(staged))
+        return await this.#install(path, staged, 'link')
+      }
+      case 'fifo': {
+        if (this.#current(path)?.isFIFO() === true) return
+        const staged = this.#stagingPath(path)
+        execFileSync('mkfifo', [staged])
+        setAttributes(staged, change)
+        return await this.#install(path, staged)
+      }
       case 'directory': {
         const isNew = this.#current(path) === undefined
         this.operations.push({ op: 'mkdir', path })
@@ -156,7 +188,7 @@ export class FileTransaction {
     const { list, journal, isSequential, uses } = this.#context
     const { key, seq, origin, rank, isSettling } = this.author
     const change = origin === 'own' && isSettling !== true ? this.#asIntended(path, given) : given
-    const { kind, mode, modifiedMs } = change
+    const { kind, mode, modifiedMs, isNewInode, xattrs } = change
     // Even a read-only connection rebuilds SQLite's index in its view. The real one is up to date.
     if (path.endsWith('-shm') && this.#holderOf(path) !== undefined) return
     const isLockFile = change.content.size === 0 && this.#current(path)?.size === 0
@@ -166,17 +198,31 @@ export class FileTransaction {
     // A shared file stays as it is during the run, so that every command starts from the same version.
     const isShared = origin === 'own' && !isSequential && (list.paths.get(path)?.users ?? 0) > 1
     const staysEmpty = change.content.size + (this.#current(path)?.size ?? 0) === 0
-    if (change.kind === 'append' || (isShared && !staysEmpty && isSettling !== true && uses.get(path) !== 'read')) {
+    if (kind === 'file' && origin === 'own' && isNewInode !== true && !staysEmpty) this.#refuseIfLinked(path)
+    const waits = isShared && !staysEmpty && isSettling !== true && uses.get(path) !== 'read' && !this.#linked.has(path)
+    if (change.kind === 'append' || waits) {
       const content = await journal.spool(change.content)
       const expected = kind === 'file' ? stampOf(this.#current(path)) : undefined
-      this.deferred.push({ id: journal.newId(), key, seq, kind, path, content, mode, modifiedMs, rank, expected })
+      const attributes = { mode, modifiedMs, isNewInode, xattrs }
+      this.deferred.push({ id: journal.newId(), key, seq, kind, path, content, ...attributes, rank, expected })
       return
     }
     const staged = this.#stagingPath(path)
     const plain = mode ?? replacementMode(this.#current(path))
     await stage(staged, change.content, change.isExecutable === true ? plain | ((plain & 0o444) >> 2) : plain)
     setAttributes(staged, change)
-    await this.#install(path, staged)
+    const renamed = this.#renamedFrom(staged)
+    if (renamed === undefined || fs.lstatSync(osPath(renamed)).nlink === 1 || !haveSameContent(renamed, staged))
+      return await this.#install(path, staged, { isNewInode, xattrs, renamed })
+    fs.unlinkSync(osPath(staged))
+    fs.linkSync(osPath(renamed), osPath(staged))
+    setAttributes(staged, change)
+    await this.#install(path, staged, 'link')
+  }
+
+  /** The file that the command has probably renamed to this one. */
+  #renamedFrom(staged: string): string | undefined {
+    return this.#removedFiles.size === 0 ? undefined : this.#removedFiles.get(accessStamp(tryLstat(staged)))
   }
 
   /** A worker infers appends from content alone. A known use or a redirection overrides that guess. */
@@ -204,7 +250,8 @@ export class FileTransaction {
     return { ...change, kind: 'file', content: { size: baseSize + content.size, read } }
   }
 
-  async #install(path: string, staged: string): Promise<void> {
+  /** @param identity `link` if the staged name leads to a file that has its attributes already */
+  async #install(path: string, staged: string, identity: Lineage | 'link' = {}): Promise<void> {
     const { writers, overwrite, isSequential, sync, list, uses } = this.#context
     const { seq, origin, isOvertaken } = this.author
     await sync(path)
@@ -215,7 +262,8 @@ export class FileTransaction {
       })
     const rival = current === undefined || writers.get(path) === seq ? undefined : writers.get(path)
     // Do not deduplicate against another untrusted result, which may be revoked.
-    if (current !== undefined && (rival === undefined || origin !== 'untrusted') && haveSameContent(path, staged)) {
+    const mayBeKept = identity !== 'link' && identity.xattrs === undefined && (rival === undefined || origin !== 'untrusted')
+    if (current !== undefined && mayBeKept && haveSameContent(path, staged)) {
       const { mode, mtimeMs } = fs.lstatSync(osPath(staged))
       fs.unlinkSync(osPath(staged))
       this.#touch(
@@ -229,12 +277,13 @@ export class FileTransaction {
     if (isUnseen) this.#notice('unseen', path)
     let backup: string | undefined
     if (rival !== undefined) {
+      if (origin !== 'own') {
+        this.#notice('conflict', path)
+        return await this.#install(withNumber(path, seq), staged)
+      }
       const isSuccessor = uses.get(path) === 'read' || isInRepositoryMetadata(path)
-      const mayReplace = origin === 'own' && !isUnseen && (isSuccessor || (isSequential && overwrite))
-      const isBeside = !mayReplace && (!isSequential || origin !== 'own')
-      if (!mayReplace) this.#notice('conflict', path)
-      if (isBeside) return await this.#install(withNumber(path, seq), staged)
-      backup = mayReplace ? undefined : withNumber(path, rival)
+      if (!isSuccessor && !(isSequential && overwrite)) this.#notice('overwritten', path)
+      if (isUnseen || !(isSuccessor || overwrite)) backup = await this.#backupOfVersion(path, rival)
     } else if (isUnseen) backup = await this.#backup(path, 'unseen')
     else if (current !== undefined && isOvertaken === true) backup = await this.#backup(path, 'keptEdit')
     else if (current !== undefined && this.#needsBackup(path, current)) {
@@ -248,7 +297,7 @@ export class FileTransaction {
     const isOutput =
       current === undefined ||
       (backup === undefined && (list.paths.get(path)?.isTruncated === true || this.#wasOutput(path)))
-    if (origin === 'own' && current?.isFile() === true) this.#inherit(path, current, staged)
+    if (origin === 'own' && identity !== 'link') this.#inherit(path, staged, identity)
     const isUntrusted = origin === 'untrusted' || undefined
     this.operations.push({
       op: 'install',
@@ -260,6 +309,7 @@ export class FileTransaction {
     })
     this.effects.push({ path, kind: isOutput ? 'created' : 'replaced', backup })
     this.claimed.add(path)
+    this.#installed.set(path, staged)
     this.results.push(path)
     this.files++
     writers.set(path, seq)
@@ -280,16 +330,24 @@ export class FileTransaction {
     })
   }
 
-  /** Gives a staged file the group of the one that it replaces, and reports what it cannot take over. */
-  #inherit(path: string, { gid, nlink }: fs.Stats, staged: string): void {
-    if (nlink > 1) this.#notice('links', path)
-    const own = fs.lstatSync(osPath(staged))
-    if (!own.isFile() || own.gid === gid) return
-    try {
-      fs.chownSync(osPath(staged), own.uid, gid)
-    } catch {
-      this.#notice('group', path)
-    }
+  /** A commit replaces the file, so its other names would keep the old content. */
+  #refuseIfLinked(path: string): void {
+    const current = this.#current(path)
+    if (current?.isFile() !== true || current.nlink === 1) return
+    throw new NightshiftError('NS_E_OUTPUT_UNWRITABLE', `${this.#root.display(path)} has several hard links`, {
+      remedy: 'use --in-place, which keeps them'
+    })
+  }
+
+  /** Gives a staged file the owner, group, ACL and extended attributes that it would have after a run in the shell. */
+  #inherit(path: string, staged: string, { isNewInode, xattrs, renamed }: Lineage): void {
+    const source = renamed ?? (this.#current(path)?.isFile() === true ? path : undefined)
+    if ((source ?? xattrs) === undefined || !fs.lstatSync(osPath(staged)).isFile()) return
+    this.xattrCopies.push({ path: this.#root.display(path), staged, source, xattrs })
+    if (source === undefined || keepOwnership(source, staged) || (isNewInode === true && renamed === undefined)) return
+    throw new NightshiftError('NS_E_OUTPUT_UNWRITABLE', `${this.#root.display(source)} belongs to a group of others`, {
+      remedy: 'use --in-place, which keeps it'
+    })
   }
 
   /** Updates attributes only. The file keeps its status as a result or a user's file. */
@@ -324,24 +382,19 @@ export class FileTransaction {
         continue
       }
       for (const entry of [path, ...inside]) this.#refuseIfLocked(entry)
-      const backup = await this.#backUpRemoved(path, inside)
+      const files = [path, ...inside].flatMap(entry => {
+        const info = tryLstat(entry)
+        return info?.isDirectory() === false ? { entry, info } : []
+      })
+      for (const { entry, info } of files) if (info.isFile()) this.#removedFiles.set(accessStamp(info), entry)
+      const needsBackup = files.some(({ entry, info }) => this.#needsBackup(entry, info))
+      const backup = needsBackup ? await this.#backup(path) : undefined
       if (backup !== undefined) moved.add(path)
       this.#last.set(path, removal(path, current, this.#hidden(backup)))
       this.effects.push({ path, kind: 'removed', backup })
       this.#removed.add(path)
       this.claimed.add(path)
     }
-  }
-
-  async #backUpRemoved(path: string, inside: readonly string[]): Promise<string | undefined> {
-    const hasFile = (isWanted: (entry: string, info: fs.Stats) => boolean): boolean =>
-      [path, ...inside].some(entry => {
-        const info = tryLstat(entry)
-        return info?.isDirectory() === false && isWanted(entry, info)
-      })
-    if (hasFile((entry, info) => this.#needsBackup(entry, info))) return await this.#backup(path)
-    const mayBeLost = this.author.hasDiscarded === true && hasFile(() => true)
-    return mayBeLost ? await this.#backup(path, 'keptRemoved') : undefined
   }
 
   /** Moves a pending removal ahead of the write that reuses its path. */
@@ -382,16 +435,27 @@ export class FileTransaction {
   }
 
   /** Returns the backup's name. A repository gets none in its metadata, where `main.old` would be a branch. */
-  async #backup(path: string, notice?: 'unseen' | 'keptEdit' | 'keptRemoved'): Promise<string | undefined> {
+  async #backup(path: string, notice?: 'unseen' | 'keptEdit'): Promise<string | undefined> {
     if (this.author.origin === 'own' && notice !== 'unseen' && isInRepositoryMetadata(path)) return undefined
-    const isTaken = (name: string): boolean =>
-      this.claimed.has(name) || this.#paths.has(name) || tryLstat(this.#hidden(name) ?? name) !== undefined
-    const name = (): string => backupName(path, isTaken)
+    const name = (): string => backupName(path, candidate => this.#isTaken(candidate))
     await this.#context.sync(name())
     const backup = name()
     this.claimed.add(backup)
     this.#notice(notice ?? (this.#context.overwrite ? 'keptForRetry' : 'backedUp'), path)
     return backup
+  }
+
+  /** The backup of what another command has written has that command's number, unless that name is taken. */
+  async #backupOfVersion(path: string, writer: number): Promise<string | undefined> {
+    const backup = withSuffix(path, `.old-${writer}`)
+    await this.#context.sync(backup)
+    if (tryLstat(backup) !== undefined || this.#isTaken(backup)) return await this.#backup(path)
+    this.claimed.add(backup)
+    return backup
+  }
+
+  #isTaken(backup: string): boolean {
+    return this.claimed.has(backup) || this.#paths.has(backup) || tryLstat(this.#hidden(backup) ?? backup) !== undefined
   }
 
   #hidden(backup: string | undefined): string | undefined {
@@ -408,40 +472,6 @@ export class FileTransaction {
   #notice(kind: Parameters<Notices['file']>[0], path: string): void {
     this.#context.notices.file(kind, this.#root.display(path))
   }
-}
-
-async function stage(path: string, content: Content, mode: number): Promise<void> {
-  const fd = fs.openSync(osPath(path), 'wx', mode | 0o600)
-  try {
-    if (content.movable !== undefined && tryMove(content.movable, path, fs.fstatSync(fd))) return
-    for await (const bytes of content.read()) fs.writeFileSync(fd, bytes)
-  } finally {
-    fs.closeSync(fd)
-  }
-}
-
-function tryMove(from: string, to: string, { uid, gid }: fs.Stats): boolean {
-  try {
-    fs.chownSync(from, uid, gid)
-    fs.renameSync(from, osPath(to))
-    return true
-  } catch {
-    // It is on another file system.
-    return false
-  }
-}
-
-function haveSameContent(a: string, b: string): boolean {
-  const [first, second] = [fs.lstatSync(osPath(a)), fs.lstatSync(osPath(b))]
-  if (first.isSymbolicLink() && second.isSymbolicLink())
-    return fs.readlinkSync(osPath(a), 'hex') === fs.readlinkSync(osPath(b), 'hex')
-  if (!first.isFile() || !second.isFile() || first.size !== second.size) return false
-  let start = 0
-  for (const bytes of readRange({ file: a, start, size: first.size })) {
-    if (!bytes.equals(Buffer.concat([...readRange({ file: b, start, size: bytes.length })]))) return false
-    start += bytes.length
-  }
-  return true
 }
 
 /** `logs/all.txt` of command 3 as `logs/all_3.txt`. */

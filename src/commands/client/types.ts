@@ -69,7 +69,7 @@ export interface CommandRunOptions extends VerificationOptions {
   /** isolated mode on the user's own machines too; the coordinator stores its job, results and receipt */
   readonly isolated?: boolean | undefined
   readonly inPlace?: boolean | undefined
-  /** `implied`: on because every input is a URL, not because the user asked */
+  /** default: on, except in isolated mode. `implied`: on there too, because every input is a URL */
   readonly network?: boolean | 'implied' | undefined
   /** directories outside `cwd` that commands may write to */
   readonly write?: readonly string[] | undefined
@@ -81,7 +81,7 @@ export interface CommandRunOptions extends VerificationOptions {
   readonly jobs?: number | undefined
   /** commands per batch; never changes a result */
   readonly chunk?: number | undefined
-  /** runs of a failing command, including the first; default 2. If given, no more runs may have outside effects */
+  /** runs of a failing command, including the first; no more runs may have outside effects. Default 1 */
   readonly tries?: number | undefined
   /** the exit codes that mean success; default: only 0 */
   readonly okCodes?: readonly number[] | undefined

@@ -1,5 +1,5 @@
 // Translates the results that a coordinator sends into what a session commits.
-import { isAbsolute, join } from 'node:path'
+import { join } from 'node:path'
 import { stampAt, tryStat } from '../../fs/entries.ts'
 import { readRange } from '../../fs/operations.ts'
 import type * as Wire from '../../model/command.ts'
@@ -41,8 +41,7 @@ export async function receiveResult(
     ending: { ...endingOf(result), stdout, stderr },
     origin: 'own',
     changes: result.changes.map(change => changeOf(change, blobDir)),
-    hasActedOutside: result.outsideRuns !== undefined,
-    hasDiscarded: result.discarded?.some(isAbsolute)
+    hasActedOutside: result.outsideRuns !== undefined
   }
 }
 
@@ -59,11 +58,10 @@ export function earlierTryOf(result: Wire.CommandResult, blobDir: string): Earli
 }
 
 /** Tells the user what went differently than in a shell. */
-export function addNotices({ notices, list }: CommitContext, result: Wire.CommandResult): void {
-  const { notes = [], discarded = [], uncarried = [] } = result
+export function addNotices({ notices }: CommitContext, result: Wire.CommandResult): void {
+  const { notes = [], discarded = [] } = result
   for (const note of notes) notices.line(note)
-  for (const path of discarded) notices.file(isAbsolute(path) ? 'discarded' : 'cutShort', path)
-  for (const { what, path } of uncarried) notices.file(what, list.root.display(path))
+  for (const path of discarded) notices.file('cutShort', path)
 }
 
 /** In place there is no change set: a change to what the command names counts as its own. */

@@ -5,7 +5,8 @@ import { LIMITS } from '../../model/limits.ts'
 import { osPath } from '../../util/os-string.ts'
 import type { ObservedFile } from './observer/file-accesses.ts'
 import type { ResultContent } from './result-content.ts'
-import { makeAccessible, permissions, readTarget } from '../shared/tree.ts'
+import { lineage, makeAccessible, permissions, readTarget } from '../shared/tree.ts'
+import { changedXattrs, hasUserXattrs, type Xattrs } from './xattrs.ts'
 import { yieldIfBusy } from '../../util/yield.ts'
 
 /** A result must fit in one message. */
@@ -16,6 +17,22 @@ const COMPARE_BYTES = 1024 * 1024
 export interface Version {
   readonly file: string
   readonly stats: Stats
+  readonly xattrs?: Xattrs | undefined
+}
+
+/** One of the names of a file with hard links. */
+interface LinkedName {
+  readonly path: string
+  readonly after: Version
+  readonly before: Version | undefined
+}
+
+/** What the observer has found out about a run. */
+export interface ObservedChanges {
+  /** by absolute path */
+  readonly files: ReadonlyMap<string, ObservedFile>
+  /** the directories that the command has tried to create, and whether another command came first */
+  readonly claims: ReadonlyMap<string, 'won' | 'lost'>
 }
 
 /** Builds the change set of one attempt from the paths that a view found touched. */
@@ -23,7 +40,8 @@ export class ChangeSet {
   readonly changes: PathChange[] = []
   readonly notes: string[] = []
   readonly discarded: string[] = []
-  readonly uncarried: { readonly path: string; readonly what: 'links' | 'xattrs' }[] = []
+  /** the command has found nothing at these paths, whatever other commands have committed there since */
+  readonly newDirectories: ReadonlySet<string>
   /** by absolute path; undefined if the command was not observed */
   readonly observed: ReadonlyMap<string, ObservedFile> | undefined
   /** paths whose lower version may not be the one that the command saw */
@@ -31,9 +49,13 @@ export class ChangeSet {
   readonly #prefix: string
   readonly #argv: readonly string[]
   readonly #content: ResultContent
+  readonly #claims: ObservedChanges['claims']
+  readonly #linked: LinkedName[] = []
 
-  constructor(cwd: string, argv: readonly string[], content: ResultContent, observed?: ChangeSet['observed']) {
-    this.observed = observed
+  constructor(cwd: string, argv: readonly string[], content: ResultContent, observed?: ObservedChanges) {
+    this.observed = observed?.files
+    this.#claims = observed?.claims ?? new Map()
+    this.newDirectories = new Set(this.#claims.keys())
     this.#argv = argv
     this.#prefix = `${cwd}/`
     this.#content = content
@@ -46,13 +68,9 @@ export class ChangeSet {
     return this.changes.map(({ path }) => {
       const file = observed.get(resolve(this.#prefix, path))
       if (file === undefined) return null
-      const { baseSize: _size, ...access } = file
+      const { baseSize: _size, wasUnlinked: _unlinked, ...access } = file
       return access
     })
-  }
-
-  get hasRemovals(): boolean {
-    return this.changes.some(({ kind }) => kind === 'remove')
   }
 
   /** Python writes these as a side effect of importing. They are left out, unless the command is about them. */
@@ -66,15 +84,9 @@ export class ChangeSet {
   }
 
   /**
-   * Reports a path left in a temporary directory; call it after all changes are recorded. Entries without data, such as
-   * locks and sockets, count only if the command names them or has no other effect.
+   * A socket is left out: it is of no use once the command's processes have ended.
+   * @param before a directory only if `after` is one
    */
-  discard(path: string, stats: Stats | undefined): void {
-    const hasData = stats?.isFile() === true && stats.size > 0
-    if (hasData || this.changes.length === 0 || this.#argv.some(word => word.includes(path))) this.discarded.push(path)
-  }
-
-  /** @param before a directory only if `after` is one */
   async record(absolute: string, after: Version, before: Version | undefined): Promise<void> {
     const { file, stats } = after
     const path = this.#relative(absolute)
@@ -82,19 +94,54 @@ export class ChangeSet {
     await yieldIfBusy()
     if (stats.isSymbolicLink())
       return this.#add({ kind: 'symlink', path, target: readTarget(file), mtimeMs: stats.mtimeMs })
-    if (!stats.isDirectory() && !stats.isFile()) {
-      this.notes.push(`${path} is a socket or FIFO and was not kept; use --in-place to create one`)
-      return
-    }
+    if (stats.isFIFO()) return this.#add({ kind: 'fifo', ...attributes })
+    if (!stats.isDirectory() && !stats.isFile()) return
     makeAccessible(file, stats)
-    if (stats.isFile() && stats.nlink > 1) this.uncarried.push({ path: absolute, what: 'links' })
     if (stats.isDirectory()) {
+      if (before === undefined && hasUserXattrs(after.xattrs))
+        throw new Error(`the extended attributes of the new directory ${path} cannot be committed`)
       if (before?.stats.mode !== stats.mode) this.#add({ kind: 'directory', ...attributes })
-      return
+    } else if (stats.nlink > 1) this.#linked.push({ path: absolute, after, before })
+    else await this.#recordFile(absolute, after, before)
+  }
+
+  /** Call after the last `record`, while the files are still there. */
+  async finish(): Promise<void> {
+    const isOriginal = ({ path, before }: LinkedName): boolean =>
+      before !== undefined && this.observed?.get(path)?.wasUnlinked !== true
+    for (const names of Map.groupBy(this.#linked, ({ after }) => after.stats.ino).values()) {
+      const [first, ...others] = names.toSorted((a, b) => Number(isOriginal(b)) - Number(isOriginal(a)))
+      if (first === undefined) continue
+      await this.#recordFile(first.path, first.after, first.before)
+      const target = this.#relative(first.path)
+      for (const { path } of others) this.#add({ kind: 'link', path: this.#relative(path), target })
     }
-    const baseSize = await this.#keptBytes(absolute, after, before)
+    if (this.#claims.values().some(claim => claim === 'lost')) this.#dropUnusedStandIns()
+  }
+
+  /** An empty directory that stands for another command's is that command's to commit, or to remove again. */
+  #dropUnusedStandIns(): void {
+    const isStandIn = ({ kind, path }: PathChange): boolean =>
+      kind === 'directory' && this.#claims.get(resolve(this.#prefix, path)) === 'lost'
+    const own = this.changes.filter(change => !isStandIn(change))
+    const used = new Set(own.flatMap(({ path }) => lineage(resolve(this.#prefix, path))))
+    for (const change of this.changes.splice(0))
+      if (used.has(resolve(this.#prefix, change.path))) this.changes.push(change)
+  }
+
+  async #recordFile(absolute: string, after: Version, before: Version | undefined): Promise<void> {
+    const { file, stats } = after
+    const attributes = { path: this.#relative(absolute), mode: permissions(stats), mtimeMs: stats.mtimeMs }
+    const isNewInode = this.observed?.get(absolute)?.wasUnlinked
+    const xattrs = changedXattrs(after.xattrs, before?.xattrs)
+    const leavesLinks = isNewInode === true && (before?.stats.nlink ?? 1) > 1
+    // An append to a file that another command has replaced since must stay an append.
+    const isAppend = this.observed?.get(absolute)?.use === 'appended' && stats.size !== before?.stats.size
+    const isWhole = leavesLinks || (xattrs !== undefined && before !== undefined && !isAppend)
+    const baseSize = isWhole ? undefined : await this.#keptBytes(absolute, after, before)
     if (baseSize === undefined) {
-      this.#add({ kind: 'file', ...attributes, content: await this.#content.takeFile(file, stats) })
+      const content = await this.#content.takeFile(file, stats)
+      this.#add({ kind: 'file', ...attributes, content, isNewInode, xattrs })
     } else if (stats.size > baseSize) {
       const content = await this.#content.takeFile(file, stats, baseSize)
       this.#add({ kind: 'append', ...attributes, baseSize, content })

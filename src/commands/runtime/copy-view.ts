@@ -1,11 +1,10 @@
 import { constants, lstatSync, mkdirSync, type Stats } from 'node:fs'
 import { basename, join } from 'node:path'
-import { isWithin, outermost, tryLstat } from '../../fs/entries.ts'
+import { isWithin, tryLstat } from '../../fs/entries.ts'
 import { isEnvironment } from '../../fs/project.ts'
 import { osPath } from '../../util/os-string.ts'
 import { type ChangeSet } from './change-set.ts'
 import { Launcher } from './launcher.ts'
-import { PrivateTemporaries } from './private-temporaries.ts'
 import { sandboxArgs } from './sandbox.ts'
 import { directoryEntries, isSameEntry, type SourcedEntry, StagingArea } from './staging-area.ts'
 import {
@@ -36,12 +35,11 @@ export class CopyView implements View {
   readonly launcher: Launcher
   readonly cwd: string
   readonly pathPrefix: string
+  readonly recorded: readonly string[]
   readonly #layout: ViewLayout
   readonly #copy: StagingArea
   /** prefix under which commands reach the originals; also identifies placeholder symlinks */
   readonly #realPrefix: string
-  readonly #compared: readonly string[]
-  readonly #temporaries: PrivateTemporaries | undefined
   #baseline: Map<string, SourcedEntry> | undefined
   #isPartial = false
   #listedAt = 0
@@ -50,18 +48,16 @@ export class CopyView implements View {
     this.#layout = layout
     this.#copy = new StagingArea(join(dir, 'copy'))
     this.#realPrefix = isSandboxed ? join(dir, 'real') : '/.'
-    this.#compared = isSandboxed ? layout.recorded : ['/']
+    this.recorded = isSandboxed ? layout.recorded : ['/']
     this.pathPrefix = isSandboxed ? '' : this.#copy.dir
     this.cwd = this.pathPrefix + layout.cwd
     for (const path of this.#mountPoints) mkdirSync(this.#copy.dir + path, { recursive: true })
-    this.#temporaries = isSandboxed ? this.#privateTemporaries(dir) : undefined
     this.launcher = new Launcher(isSandboxed ? this.#sandbox(dir) : [], dir, layout)
   }
 
   async reset({ paths, entries, ...inputs }: CommandInputs): Promise<void> {
     const { snapshot, cwd, hidden, recorded } = this.#layout
     const seesCommits = this.#layout.seesCommits || inputs.seesCommits === true
-    await this.#temporaries?.reset()
     if (snapshot !== undefined) {
       const shared = [...snapshot.staged.values()].map(({ entry }) => entry)
       await this.#copy.update([...directoryEntries(this.#mountPoints), ...shared, ...entries])
@@ -82,7 +78,7 @@ export class CopyView implements View {
 
   written(): FoundFile[] {
     const { dir, staged } = this.#copy
-    return this.#compared
+    return this.recorded
       .flatMap(root => (root === '/' ? listTree(dir, '') : listTree(dir + root, root)))
       .filter(({ path, stats }) => {
         const before = staged.get(path)?.stats
@@ -110,7 +106,7 @@ export class CopyView implements View {
         }
       }
     }
-    for (const root of this.#compared) {
+    for (const root of this.recorded) {
       kept.add(root)
       visit(root)
     }
@@ -118,7 +114,7 @@ export class CopyView implements View {
       .filter(path => !kept.has(path))
       .sort()
       .reverse()) {
-      if (!isWithin(path, this.#compared) || isWithin(path, caches)) continue
+      if (!isWithin(path, this.recorded) || isWithin(path, caches)) continue
       changes.remove(path)
       staged.delete(path)
     }
@@ -129,18 +125,19 @@ export class CopyView implements View {
       const before = staged.get(path)
       const isCurrent =
         before !== undefined && (this.#layout.snapshot !== undefined || isSameEntry(before.entry, entryAt(path)))
+      const xattrs = stats.isSymbolicLink() ? undefined : await this.launcher.xattrsOf(dir + path)
       await changes.record(
         path,
-        { file: dir + path, stats },
+        { file: dir + path, stats, xattrs },
         isCurrent ? { file: before.entry.source ?? path, stats: before.stats } : undefined
       )
     }
+    await changes.finish()
     for (const { path, stats } of touched.reverse()) {
       // a directory that only changed its mode gets the old one back with the next update
       if (stats.isDirectory() && staged.has(path)) staged.delete(path)
       else this.#copy.remove(path)
     }
-    this.#temporaries?.collect(changes)
     if (this.#isPartial)
       changes.notes.push(
         `the directory has over ${MAX_COPIED_ENTRIES} files or ${MAX_COPIED_BYTES / 2 ** 20} MiB, so some files that ` +
@@ -154,20 +151,11 @@ export class CopyView implements View {
     return [...shown, ...hidden.filter(path => isWithin(path, shown))]
   }
 
-  /** One that holds fetched files is already the slot's own. */
-  #privateTemporaries(dir: string): PrivateTemporaries {
-    const { temporary, imported, recorded, hidden, mounts = new Map<string, string>() } = this.#layout
-    const targets = temporary.filter(path => !imported.includes(path))
-    const mountPoints = outermost([...imported, ...recorded, ...hidden, ...mounts.values(), dir])
-    return new PrivateTemporaries(targets, join(dir, 'temporary'), this.#realPrefix, mountPoints)
-  }
-
   #sandbox(dir: string): readonly string[] {
     const { temporary, caches, recorded, imported, hidden, snapshot } = this.#layout
-    const substitutes = this.#temporaries?.sources ?? new Map<string, string>()
-    const originals = outermost([...substitutes.keys(), ...(snapshot === undefined ? recorded : [])])
+    const originals = snapshot === undefined ? recorded : []
     return [
-      ...sandboxArgs(this.#layout, [...temporary, ...caches], [...imported, ...recorded], substitutes),
+      ...sandboxArgs(this.#layout, [...temporary, ...caches], [...imported, ...recorded]),
       ...imported.flatMap(path => [temporary.includes(path) ? '--bind' : '--ro-bind', this.#copy.dir + path, path]),
       ...recorded.flatMap(path => ['--bind', this.#copy.dir + path, path]),
       ...hidden.flatMap(path => ['--tmpfs', path]),
@@ -208,7 +196,7 @@ export class CopyView implements View {
     const entry = entryAt(directory)
     if (entry === undefined || isSameEntry(entry, baseline.get(directory))) return
     if (directory !== '/') baseline.set(directory, entry)
-    if (!isWithin(directory, this.#compared)) return
+    if (!isWithin(directory, this.recorded)) return
     for (const path of this.#children(directory))
       baseline.set(path, { kind: 'symlink', path, target: this.#realPrefix + path })
   }

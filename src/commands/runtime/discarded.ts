@@ -3,22 +3,17 @@ import { tryLstat } from '../../fs/entries.ts'
 import type { ChangeSet } from './change-set.ts'
 import { listNamesIfReadable } from '../shared/tree.ts'
 
-export const MAX_DISCARDED = 16
-/** File times come from a clock that lags by up to one tick of the kernel. */
-const CLOCK_TICK_MS = 10
+const MAX_DISCARDED = 16
 
 /**
- * Reports the first files in the upper layer of a directory whose changes are not kept.
- * @param path the directory as commands see it
- * @param since for a cache: only files with data that were written after this time count
+ * Reports the first files that a persistent process has left in the upper layer of a temporary directory.
+ * @param path the directory as the process sees it
  */
-export function reportDiscarded(upper: string, path: string, changes: ChangeSet, since?: number): void {
+export function reportDiscarded(upper: string, path: string, changes: ChangeSet): void {
   for (const name of listNamesIfReadable(upper)) {
     if (changes.discarded.length >= MAX_DISCARDED) return
     const stats = tryLstat(join(upper, name))
-    if (stats === undefined) continue
-    if (stats.isDirectory()) reportDiscarded(join(upper, name), join(path, name), changes, since)
-    else if (since === undefined || (stats.size > 0 && stats.ctimeMs >= since - CLOCK_TICK_MS))
-      changes.discard(join(path, name), stats)
+    if (stats?.isDirectory() === true) reportDiscarded(join(upper, name), join(path, name), changes)
+    else if (stats !== undefined) changes.discarded.push(join(path, name))
   }
 }

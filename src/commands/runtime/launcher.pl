@@ -19,6 +19,7 @@ my ($AF_UNIX, $SOCK_STREAM, $AT_FDCWD, $S_IFCHR) = (1, 1, 0xffffff9c, 0x2000);
 my ($WNOHANG, $ENOENT, $EINTR, $MNT_DETACH, $CLONE_NEWNS) = (1, 2, 4, 2, 0x20000);
 my ($PR_SET_CHILD_SUBREAPER, $PR_CAP_AMBIENT, $PR_CAP_AMBIENT_CLEAR_ALL) = (36, 47, 4);
 my ($child, $killed, $reaps, $root, $observer, $has_report, @observed, %limits);
+my $xattr_buffer = "\0" x 65_536;
 # A persistent process inherits descriptor 3 for its requests, and answers through a pipe on 4.
 my $is_persistent = $ENV{PERSISTENT};
 $0 = 'nightshift-launcher';
@@ -223,15 +224,22 @@ sub place($kind, $source, $path, $mode, $mtime) {
   utime $mtime, $mtime, $path;
 }
 
-# The extended attributes below a directory, as a path and a name each. Python's caches are large and never have any.
-sub xattrs($root, $relative) {
+# The extended attributes of a file, each as the label, a name and a value in hex.
+sub xattrs_of($path, $label) {
+  my $size = syscall $LLISTXATTR, "$path", $xattr_buffer, length $xattr_buffer;
+  my @names = split /\0/, substr $xattr_buffer, 0, $size < 0 ? 0 : $size;
+  map {
+    $size = syscall $constant{lgetxattr}, "$path", "$_", $xattr_buffer, length $xattr_buffer;
+    $size < 0 ? () : ($label, $_, unpack 'H*', substr $xattr_buffer, 0, $size);
+  } @names;
+}
+
+# Python's caches are large and never have any.
+sub xattrs_below($root, $relative) {
   map {
     my $path = "$relative$_";
-    my $list = "\0" x 4096;
-    my $size = syscall $LLISTXATTR, "$root/$path", $list, length $list;
-    my @own = map { ($path, $_) } split /\0/, substr $list, 0, $size < 0 ? 0 : $size;
-    lstat "$root/$path";
-    (@own, -d _ && $_ ne '__pycache__' ? xattrs($root, "$path/") : ());
+    my $is_searched = $_ ne '__pycache__' && lstat("$root/$path") && -d _;
+    (xattrs_of("$root/$path", $path), $is_searched ? xattrs_below($root, "$path/") : ());
   } names("$root/$relative");
 }
 
@@ -376,7 +384,9 @@ my %requests = (
     syscall($MOUNT, $type, $target, $type, $flags + 0, $options) == 0 or die "cannot mount $type on $target: $!\n";
   },
   umount => sub ($target) { syscall($UMOUNT, $target, $MNT_DETACH) == 0 or die "cannot unmount $target: $!\n" },
-  xattrs => sub ($directory) { reply('r', join "\0", xattrs($directory, '')) },
+  xattrs_below => sub ($directory) { reply('r', join "\0", xattrs_below($directory, '')) },
+  xattrs_of => sub ($path) { reply('r', join "\0", xattrs_of($path, '')) },
+  try_mkdir => sub ($path) { mkdir $path },
   setxattr => sub ($path) {
     my ($name, $value) = ('user.nightshift', '1');
     syscall($LSETXATTR, $path, $name, $value, 1, 0) == 0 or die "the data directory has no extended attributes: $!\n";

@@ -8,6 +8,7 @@ import { cachedProgramSource } from '../../util/program-files.ts'
 import { signalProcess, reniceProcess } from '../../runtime/processes.ts'
 import { OBSERVER_CONSTANTS, observerFilter, type ObserverScope } from './observer/filter.ts'
 import { SYSCALLS } from './syscalls.ts'
+import { parseXattrs, type Xattrs } from './xattrs.ts'
 
 export const CAN_MOUNT = SYSCALLS.mount !== undefined
 const CONSTANTS = CAN_MOUNT
@@ -28,13 +29,13 @@ type Request =
   /** `reap`: a command ends only when all its descendants have */
   | readonly ['reap' | 'unshare' | 'pids']
   | readonly ['signal', 'STOP' | 'CONT' | 'INT' | 'TERM' | 'KILL']
-  /** lets a call go on that the observer holds; with 1 also later connections to the same address */
-  | readonly ['resume', id: string, isFinal: number]
+  /** Lets a call go on that the observer holds. 1 permits later connections to its address, or refuses its claim */
+  | readonly ['resume', id: string, answer: number]
   /** a resource limit for commands; -1 is unlimited */
   | readonly ['limit', resource: number, soft: number, hard: number]
   | readonly ['mount', type: string, target: string, flags: number, options: string]
   /** `chroot`: commands get this root. `setxattr` fails where the file system has no user attributes */
-  | readonly ['umount' | 'remove' | 'chroot' | 'setxattr' | 'whiteout', path: string]
+  | readonly ['umount' | 'remove' | 'chroot' | 'setxattr' | 'whiteout' | 'try_mkdir', path: string]
   | readonly [
       'place',
       kind: 'file' | 'symlink' | 'directory',
@@ -52,8 +53,8 @@ type Query =
   | readonly ['observe', source: string, filter: string, watched: ObserverScope['watched'], ...directories: string[]]
   /** answered with the files that processes have open or mapped, separated by NUL */
   | readonly ['held']
-  /** answered with a relative path and a name for each extended attribute, all separated by NUL */
-  | readonly ['xattrs', directory: string]
+  /** answered with a relative path, a name and a value in hex for each extended attribute, all separated by NUL */
+  | readonly ['xattrs_below' | 'xattrs_of', path: string]
   | readonly ['read', path: string]
   /** answered with a path that could not be removed, if there is one */
   | readonly ['undo', merged: string, upper: string, ...relativePaths: string[]]
@@ -156,6 +157,16 @@ export class Launcher {
     const source = cachedProgramSource('static/observer.pl').toString()
     const filter = observerFilter(scope).toString('hex')
     return (await this.ask(['observe', source, filter, scope.watched, ...directories])) === '1'
+  }
+
+  /** By relative path. */
+  async xattrsBelow(directory: string): Promise<ReadonlyMap<string, Xattrs>> {
+    return parseXattrs(await this.ask(['xattrs_below', directory]))
+  }
+
+  async xattrsOf(path: string): Promise<Xattrs> {
+    const found = CAN_MOUNT ? parseXattrs(await this.ask(['xattrs_of', path])).get('') : undefined
+    return found ?? new Map()
   }
 
   async close(): Promise<void> {

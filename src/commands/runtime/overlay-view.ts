@@ -1,6 +1,6 @@
 import { chmodSync, existsSync, mkdirSync, statSync, symlinkSync } from 'node:fs'
 import { join, relative } from 'node:path'
-import { isWithin } from '../../fs/entries.ts'
+import { isWithin, tryLstat } from '../../fs/entries.ts'
 import { mountPoints } from '../../fs/mounts.ts'
 import type { ChangeSet } from './change-set.ts'
 import { CAN_MOUNT, Launcher } from './launcher.ts'
@@ -19,6 +19,7 @@ export class OverlayView implements View {
   readonly launcher: Launcher
   readonly cwd: string
   readonly pathPrefix = ''
+  readonly recorded: readonly string[]
   readonly #layout: ViewLayout
   readonly #dir: string
   readonly #overlays: Overlays
@@ -33,6 +34,7 @@ export class OverlayView implements View {
     this.#inputs = layout.snapshot === undefined ? undefined : new StagingArea(join(dir, 'inputs'))
     const { mounts, shared } = planMounts(layout)
     this.#overlays = new Overlays(layout, dir, mounts)
+    this.recorded = this.#overlays.writable.map(({ target }) => target)
     const overlays = this.#overlays.mounts.filter(({ role }) => role !== 'hidden')
     const real = overlays.filter(showsReal)
     for (const mount of overlays) this.#createLayers(mount)
@@ -58,8 +60,9 @@ export class OverlayView implements View {
     }
   }
 
-  async reset({ entries }: CommandInputs): Promise<void> {
+  async reset({ entries, ...inputs }: CommandInputs): Promise<void> {
     const { snapshot } = this.#layout
+    const seesCommits = this.#layout.seesCommits || inputs.seesCommits === true
     const { mounts } = this.#overlays
     const changed = await this.#inputs?.update([
       ...directoryEntries(mounts.map(({ target }) => target)),
@@ -73,7 +76,7 @@ export class OverlayView implements View {
     const remounted = this.#overlays.remount(this.launcher, mount => restaged.has(mount))
     for (const mount of remounted) this.#bindSockets(mount)
     const isOld = ({ role, mountedAt = 0 }: OverlayMount): boolean =>
-      role === 'recorded' || Math.abs(Date.now() - mountedAt) > MAX_VIEW_AGE_MS
+      role === 'recorded' || seesCommits || Math.abs(Date.now() - mountedAt) > MAX_VIEW_AGE_MS
     const cached = mounts.filter(mount => showsReal(mount) && !remounted.includes(mount) && isOld(mount))
     this.#overlays.dropCachedNames(this.launcher, cached)
     // file times have fractions of a millisecond
@@ -81,8 +84,7 @@ export class OverlayView implements View {
   }
 
   async refresh(): Promise<void> {
-    const recorded = this.#overlays.mounts.filter(({ role }) => role === 'recorded')
-    this.#overlays.dropCachedNames(this.launcher, recorded)
+    this.#overlays.dropCachedNames(this.launcher, this.#overlays.writable)
   }
 
   written(): FoundFile[] {
@@ -109,9 +111,9 @@ export class OverlayView implements View {
 
   /** A socket cannot be reached through an overlay. The type of a bind mount is its source. */
   #bindSockets(mount: OverlayMount): void {
-    const { id, target, role } = mount
+    const { id, target } = mount
     for (const socket of this.#layout.sockets ?? [])
-      if (role === 'temporary' && showsReal(mount) && isWithin(socket, [target]) && existsSync(socket))
+      if (showsReal(mount) && isWithin(socket, [target]) && tryLstat(socket)?.isSocket() === true)
         this.launcher.send(['mount', `${id}/real/${relative(target, socket)}`, socket, MS_BIND, ''])
   }
 }
@@ -121,8 +123,8 @@ function planMounts(layout: ViewLayout): { readonly mounts: OverlayMount[]; read
   const points = mountPoints()
   const staged = layout.snapshot === undefined ? [] : ['inputs', 'snapshot']
   const mounts: OverlayMount[] = []
-  const shared: string[] = []
-  for (const role of ['recorded', 'temporary', 'caches', 'imported', 'hidden'] as const) {
+  const shared = [...layout.caches]
+  for (const role of ['recorded', 'temporary', 'imported', 'hidden'] as const) {
     for (const target of layout[role]) {
       const below = points.find(point => point.startsWith(`${target}/`))
       const add = (hasReal: boolean): void =>

@@ -1,5 +1,4 @@
 import { mkdirSync } from 'node:fs'
-import { join } from 'node:path'
 import { isWithin, tryLstat } from '../../fs/entries.ts'
 import type { ChangeSet } from './change-set.ts'
 import { reportDiscarded } from './discarded.ts'
@@ -19,7 +18,7 @@ export interface OverlayMount {
   /** names its directory in the slot's, which is the launcher's working directory */
   readonly id: number
   readonly target: string
-  readonly role: 'recorded' | 'temporary' | 'caches' | 'imported' | 'hidden'
+  readonly role: 'recorded' | 'temporary' | 'imported' | 'hidden'
   /** the names of its lower layers in that directory, top first */
   readonly lower: readonly string[]
   /** or when a later command began with nothing cached */
@@ -43,11 +42,11 @@ function isClean({ dirty, leftovers, target }: OverlayMount): boolean {
 export class Overlays {
   /** outermost first */
   readonly mounts: readonly OverlayMount[]
+  /** those of them that commands can write to */
+  readonly writable: readonly OverlayMount[]
   readonly #dir: string
   readonly #layout: ViewLayout
   readonly #pathPrefix: string
-  #resetAt = 0
-  #hasReportedCaches = false
 
   /** @param pathPrefix see `View` */
   constructor(layout: ViewLayout, dir: string, mounts: readonly OverlayMount[], pathPrefix = '') {
@@ -55,6 +54,7 @@ export class Overlays {
     this.#dir = dir
     this.#pathPrefix = pathPrefix
     this.mounts = mounts.toSorted((a, b) => a.target.length - b.target.length)
+    this.writable = this.mounts.filter(({ role }) => role === 'recorded' || role === 'temporary')
     for (const { id, role } of mounts)
       if (role !== 'hidden')
         for (const name of ['upper', 'work']) mkdirSync(`${dir}/${id}/${name}`, { recursive: true })
@@ -66,7 +66,6 @@ export class Overlays {
 
   /** Mounts those that are new, were written to or are stale, and returns them. */
   remount(launcher: Launcher, isStale: (mount: OverlayMount) => boolean): OverlayMount[] {
-    this.#resetAt = Date.now()
     const stale = this.mounts.filter(mount => mount.mountedAt === undefined || !isClean(mount) || isStale(mount))
     const targets = stale.map(({ target }) => target)
     const affected = this.mounts.filter(({ target }) => isWithin(target, targets))
@@ -93,24 +92,26 @@ export class Overlays {
   }
 
   async collect(launcher: Launcher, changes: ChangeSet, lowerOf: (mount: OverlayMount) => LowerLayer): Promise<void> {
-    for (const mount of this.mounts) {
-      const { id, target, role } = mount
+    const summaries = new Map<OverlayMount, UpperLayerSummary>()
+    for (const mount of this.writable) {
+      const { id, target, role, leftovers } = mount
       const upper = this.upperOf(mount)
-      if (role === 'temporary') {
+      if (role === 'temporary' && this.#layout.isPersistent === true) {
         mount.dirty = listNames(upper)
-        // for a project that is itself in /tmp, a write to "../results" is hardly meant to be temporary
-        for (const path of mount.dirty.map(name => join(target, name)))
-          if (isWithin(this.#layout.cwd, [path]))
-            changes.notes.push(`writes to ${path} outside the current directory were discarded; add --write DIR`)
-      } else if (role === 'recorded') {
-        const listXattrs = async (): Promise<string> => await launcher.ask(['xattrs', `${id}/upper`])
-        const { leftovers } = mount
-        const summary = await readUpperLayer({ target, upper, listXattrs, leftovers, lower: lowerOf(mount) }, changes)
-        mount.dirty = leftovers === undefined ? summary.dirty : [...new Set([...mount.dirty, ...summary.dirty])]
-        if (summary.dirty.length > 0) mount.leftovers = await this.#undo(launcher, mount, summary)
+        if (mount.dirty.length > 0) reportDiscarded(upper, target, changes)
+        continue
       }
+      const xattrs = {
+        ofUpper: async () => await launcher.xattrsBelow(`${id}/upper`),
+        ofLower: async (relative: string) => await launcher.xattrsOf(`${id}/real/${relative}`)
+      }
+      summaries.set(mount, await readUpperLayer({ target, upper, xattrs, leftovers, lower: lowerOf(mount) }, changes))
     }
-    this.#collectDiscarded(changes)
+    await changes.finish()
+    for (const [mount, summary] of summaries) {
+      mount.dirty = mount.leftovers === undefined ? summary.dirty : [...new Set([...mount.dirty, ...summary.dirty])]
+      if (summary.dirty.length > 0) mount.leftovers = await this.#undo(launcher, mount, summary)
+    }
   }
 
   /** Returns the mount's leftovers, or undefined if it has to be mounted again. */
@@ -126,24 +127,11 @@ export class Overlays {
     return failedAt === '' ? new Map([...(mount.leftovers ?? []), ...parents]) : undefined
   }
 
-  /** Caches grow during a job. After their first report, they are searched only for what a command may have moved. */
-  #collectDiscarded(changes: ChangeSet): void {
-    const checksCaches = this.#layout.isPersistent !== true && (!this.#hasReportedCaches || changes.hasRemovals)
-    for (const mount of this.mounts) {
-      const { target, role, dirty } = mount
-      const upper = this.upperOf(mount)
-      if (role === 'temporary' && dirty.length > 0) reportDiscarded(upper, target, changes)
-      if (role !== 'caches' || !checksCaches || listNames(upper).length === 0) continue
-      reportDiscarded(upper, target, changes, this.#resetAt)
-      this.#hasReportedCaches = true
-    }
-  }
-
   #mount(launcher: Launcher, mount: OverlayMount): void {
     const { id, role, lower, dirty } = mount
     const target = this.#pathPrefix + mount.target
     // An overlay mounts on a file system without user attributes, and fails only when it first needs one.
-    if (mount.mountedAt === undefined && role === 'recorded') {
+    if (mount.mountedAt === undefined && this.writable.includes(mount)) {
       launcher.send(['setxattr', `${id}/work`])
       launcher.send(['whiteout', `${id}/upper/${HIDDEN_BACKUPS}`])
     }

@@ -1,9 +1,10 @@
 // Recognizes commands that went differently because they ran in a view, and says what to do.
-import { statfsSync, statSync } from 'node:fs'
+import { constants, statfsSync, statSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { isWithin, tryStat } from '../../fs/entries.ts'
 import { type CommandFailure, type CommandJobSpec, localhostOf } from '../../model/command.ts'
-import { lineage } from '../shared/tree.ts'
+import { isHidden } from '../../model/paths.ts'
+import { hasAccess, lineage } from '../shared/tree.ts'
 import type { ObservedFile } from './observer/file-accesses.ts'
 import type { Observation } from './observer/observation.ts'
 import type { OpenView, SlotContext } from './slot-view.ts'
@@ -17,6 +18,7 @@ const NO_QUOTA = /Disk quota exceeded|EDQUOT/
 const NETWORK_ERROR =
   /Network is unreachable|Could not resolve|name resolution|Connection refused|(Couldn't|Failed to) connect|EAI_AGAIN/i
 const OVERLAY_ERROR = /[Ii]nvalid cross-device link|[Vv]alue too large for defined data type|\b(EXDEV|EOVERFLOW)\b/
+const READ_ONLY_ERROR = /Read-only file system/i
 const OWNERSHIP_ERROR = /\b(chgrp|chown|setfacl)\b.*Invalid argument/
 /** Counters of /proc/net/snmp that grow when a connection or a name lookup fails. */
 const FAILED_CONNECTIONS = new Set(['OutNoRoutes', 'AttemptFails', 'NoPorts'])
@@ -54,6 +56,28 @@ export function stagingFailure(
   }
 }
 
+/**
+ * Fails a command that has exited with 0 though the sandbox has refused a write that a shell would have allowed.
+ * Programs do without their histories and settings, so a hidden path counts only if the command has complained.
+ */
+export function refusedWrite(
+  { kind }: OpenView,
+  { caller }: ViewLayout,
+  { refusedWrites }: Observation,
+  { exitCode }: Exit,
+  errors: string
+): CommandFailure | undefined {
+  if (kind === 'in-place' || exitCode !== 0) return undefined
+  const isAllowed = (path: string): boolean => hasAccess(tryStat(path) ? path : dirname(path), constants.W_OK)
+  const matters = (path: string): boolean => !isHidden(path.slice(1)) || READ_ONLY_ERROR.test(errors)
+  const path = refusedWrites.find(refused => matters(refused) && (caller !== undefined || isAllowed(refused)))
+  if (path === undefined) return undefined
+  const advice = `add --write ${dirname(path)}, or use --in-place`
+  const message = `it tried to write ${path}, which is outside the directories that it may write to`
+  // Only the caller's machine can tell whether the write would have been allowed.
+  return { code: caller === undefined ? 'WRITE_REFUSED' : 'NEEDS_CALLER', message, remedy: advice, advice }
+}
+
 /** For a command that has cleaned up after a failed write: whether the real directory might have had room. */
 function isTighter(staging: string, cwd: string, errors: string): boolean {
   const real = tryStat(cwd)
@@ -75,13 +99,13 @@ export function hasMetOverlayLimit(
   { exitCode }: Exit,
   errors: string,
   written: ReadonlyMap<string, ObservedFile>,
-  { recorded, caller, snapshot }: ViewLayout
+  { recorded, temporary, caller, snapshot }: ViewLayout
 ): boolean {
   const signs = Number(exitCode !== 0) + Number(OVERLAY_ERROR.test(errors))
   if (signs !== 1) return signs === 2
   const hasOwners = (caller ?? snapshot) === undefined && process.getuid?.() !== 0
   const isForeign = (path: string): boolean => {
-    const stats = isWithin(dirname(path), recorded) ? tryStat(path) : undefined
+    const stats = isWithin(dirname(path), [...recorded, ...temporary]) ? tryStat(path) : undefined
     return stats !== undefined && (stats.uid !== process.getuid?.() || stats.gid !== process.getgid?.())
   }
   return hasOwners && [...written.keys()].some(path => lineage(path).some(isForeign))
@@ -91,7 +115,7 @@ export function hasMetOverlayLimit(
 export async function sandboxHints(
   { view, kind, isObserved }: OpenView,
   { layout: { network }, spec }: SlotContext,
-  { wantedNetwork, wasInterrupted, usedOtherLocalhost }: Observation,
+  { wantedNetwork, wasInterrupted, usedOtherLocalhost, missedDirectories }: Observation,
   exitCode: number,
   errors: string
 ): Promise<string[]> {
@@ -105,8 +129,11 @@ export async function sandboxHints(
     hints.push(
       "commands that had already connected to something stayed on another machine, and used that one's localhost"
     )
+  const [missed] = missedDirectories
+  if (missed !== undefined && exitCode !== 0)
+    hints.push(`another command created ${missed} after this one had found it missing; create it before the job`)
   if (kind !== 'overlay' && kind !== 'copy') return hints
-  if (/Read-only file system/i.test(errors))
+  if (READ_ONLY_ERROR.test(errors))
     hints.push(
       'commands can write only in the current directory and those they name: add --write DIR, or use --in-place'
     )
@@ -116,7 +143,7 @@ export async function sandboxHints(
   if (isChecked) countersReadAt.set(view, Date.now())
   const counters = isChecked ? await view.launcher.ask(['read', '/proc/self/net/snmp']) : ''
   if (wantedNetwork || NETWORK_ERROR.test(errors) || hasFailedConnections(counters))
-    hints.push('commands have no network access without --network')
+    hints.push('commands have no network access with --no-network')
   return hints
 }
 

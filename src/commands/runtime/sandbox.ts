@@ -10,7 +10,6 @@ import type { ViewLayout } from './view.ts'
  * against accidents, so user, host name, process ids and devices are the real ones.
  * @param shared directories that stay writable
  * @param mountPoints directories that must exist in it, even if this machine lacks them
- * @param substitutes by shared directory: one that takes its place, and has the mount points below it
  */
 export function sandboxArgs(
   {
@@ -19,11 +18,10 @@ export function sandboxArgs(
     writableMounts = new Map()
   }: Pick<ViewLayout, 'network' | 'mounts' | 'writableMounts'>,
   shared: readonly string[],
-  mountPoints: readonly string[],
-  substitutes: ReadonlyMap<string, string> = new Map()
+  mountPoints: readonly string[]
 ): string[] {
   const missing = outermost([...mountPoints, ...mounts.values(), ...writableMounts.values()]).filter(
-    path => !existsSync(path) && !isWithin(path, [...substitutes.keys()])
+    path => !existsSync(path)
   )
   // a read-only directory takes no new entry, so it is replaced by a tmpfs with the same entries
   const rebuilt = [...new Set(missing.map(path => lineage(dirname(path)).findLast(existsSync) ?? '/'))].sort()
@@ -40,7 +38,7 @@ export function sandboxArgs(
     ...(network ? [] : ['--unshare-net']),
     ...(rebuilt.includes('/') ? rebuild('/') : ['--ro-bind', '/', '/']),
     ...['--dev-bind', '/dev', '/dev', '--bind', '/proc', '/proc'],
-    ...shared.flatMap(path => ['--bind', substitutes.get(path) ?? path, path]),
+    ...shared.flatMap(path => ['--bind', path, path]),
     ...rebuilt.flatMap(path => (path === '/' ? [] : ['--tmpfs', path, ...rebuild(path)])),
     ...missing.flatMap(path => ['--dir', path]),
     ...[...mounts].flatMap(([source, target]) => ['--ro-bind', source, target]),

@@ -69,8 +69,8 @@ export class SlotView {
     const imported = outermost(outside.map(({ path }) => dirname(path)).filter(path => path !== '/'))
     const isPersistent = spec.persistent !== undefined
     const open = this.#open
-    // A command with the network cannot be run again to find out more, and in a copy the kernel's cache tells nothing.
-    const tracesReads = this.#context.tracesReads === true || spec.network === true || kind !== 'overlay'
+    // In a copy the kernel's cache tells nothing.
+    const tracesReads = this.#context.tracesReads === true || kind !== 'overlay'
     const watched = !watchesFiles || this.#context.hasSignals === true ? 'none' : tracesReads ? 'all' : 'writes'
     if (open?.kind === kind && open.watched === watched && imported.every(path => isWithin(path, open.imported))) {
       await open.view.reset(inputs)
@@ -105,9 +105,8 @@ export class SlotView {
   async #observe({ view, kind, watched }: OpenView): Promise<boolean> {
     const { spec, layout } = this.#context
     if (kind === 'in-place' || spec.persistent !== undefined || spec.env['NIGHTSHIFT_OBSERVE'] === 'off') return false
-    const isSandboxed = kind !== 'unsandboxed-copy'
-    const directories = isSandboxed ? layout.recorded : [view.pathPrefix]
-    return await view.launcher.observe(directories, { hasNetwork: layout.network || !isSandboxed, watched })
+    const directories = kind === 'unsandboxed-copy' ? [view.pathPrefix] : view.recorded
+    return await view.launcher.observe(directories, { hasNetwork: layout.network, watched })
   }
 
   fallBack(why: string): void {
@@ -125,7 +124,8 @@ function createView(kind: ViewKind, layout: ViewLayout, dir: string): View {
   if (kind === 'in-place') {
     const nothing = async (): Promise<void> => undefined
     const launcher = new Launcher([], dir, layout)
-    return { launcher, cwd: layout.cwd, pathPrefix: '', reset: nothing, written: () => [], collect: nothing }
+    const place = { cwd: layout.cwd, pathPrefix: '', recorded: [] }
+    return { launcher, ...place, reset: nothing, written: () => [], collect: nothing }
   }
   if (layout.caller !== undefined) return new CallerView(layout, layout.caller, dir)
   if (kind !== 'overlay') return new CopyView(layout, dir, kind === 'copy')

@@ -11,13 +11,15 @@ import type { Checkpointer } from './checkpoints/checkpointer.ts'
 import { type CapturedOutput, type CheckpointedFiles, placeFiles, stateSelector } from './checkpoints/state.ts'
 import { Observation, type Permits } from './observer/observation.ts'
 import { NO_CONTENT, OutputCapture, type ResultContent } from './result-content.ts'
-import { hasMetOverlayLimit, sandboxHints, stagingFailure } from './sandbox-effects.ts'
+import { hasMetOverlayLimit, refusedWrite, sandboxHints, stagingFailure } from './sandbox-effects.ts'
 import { envAssignments, type OpenView, type SlotContext, SlotView } from './slot-view.ts'
-import { BACKGROUND_GRACE_MS, type Exit, supervise, type Supervision } from './supervise.ts'
+import { type Exit, supervise, type Supervision } from './supervise.ts'
 import type { FoundFile } from '../shared/tree.ts'
 import type { CommandInputs } from './view.ts'
 
 const MAX_LISTED_FILES = 16
+const WAITS_FOR_BACKGROUND =
+  'a command has exited, and map waits for its background processes; start a daemon before the job, or use --in-place'
 
 export interface CommandAttempt extends Pick<Supervision, 'signal' | 'gate' | 'memory' | 'pool'> {
   readonly argv: readonly string[]
@@ -103,13 +105,17 @@ export class Slot {
   }
 
   async #run(open: OpenView, attempt: CommandAttempt): Promise<AttemptOutcome | 'rerun'> {
-    const { view, kind, dir } = open
+    const { view, dir } = open
     const { spec } = this.#context
     const { argv, signal, memory, pool, checkpoints } = attempt
     if (attempt.stdin !== undefined) await writeFile(join(dir, 'stdin'), attempt.stdin())
     const hasHeldLock = this.#restarts.some(({ needsNewView, wasInterrupted }) => needsNewView && !wasInterrupted)
     const observation = (this.#observation = new Observation(open, this.#context.layout, attempt.permits, !hasHeldLock))
-    if (!open.isObserved && spec.network === true) await abortable(observation.connect('outside'), signal)
+    if (!open.isObserved && spec.network !== false) await abortable(observation.connect('outside'), signal)
+    for (const path of this.#restarts.flatMap(({ missedDirectories }) => [...missedDirectories])) {
+      view.launcher.send(['try_mkdir', view.pathPrefix + path])
+      observation.claims.set(path, 'lost')
+    }
     const { output, print } = captureOutput(attempt)
     const command = {
       cwd: view.cwd,
@@ -125,7 +131,7 @@ export class Slot {
         pool,
         timeoutMs: () => this.#context.timeoutMs ?? spec.timeoutMs ?? Infinity,
         spentMs,
-        backgroundMs: kind === 'in-place' ? Infinity : BACKGROUND_GRACE_MS,
+        onLongBackground: () => this.#context.notify(WAITS_FOR_BACKGROUND),
         onOutput: print,
         observer: observation
       })
@@ -146,7 +152,10 @@ export class Slot {
     const hasFailed = ended.exitCode !== 0 && ended.failure === undefined && !observation.needsNewView
     const mayHaveFailedOfIt = hasFailed && observation.wasInterrupted
     this.#context.hasSignals ||= mayHaveFailedOfIt
-    if (observation.needsNewView || (mayHaveFailedOfIt && !observation.isPinned)) return 'rerun'
+    // As in `[ -d out ] || mkdir out`. The next run finds these directories from its start.
+    const known = new Set(this.#restarts.flatMap(({ missedDirectories }) => [...missedDirectories]))
+    const hasLostRace = hasFailed && !observation.missedDirectories.isSubsetOf(known)
+    if (observation.needsNewView || ((mayHaveFailedOfIt || hasLostRace) && !observation.isPinned)) return 'rerun'
     return await this.#conclude(open, attempt, { ended, output, observation })
   }
 
@@ -160,20 +169,21 @@ export class Slot {
     const { spec, layout } = this.#context
     const { argv, content, checkpoints, inputs } = attempt
     const errors = output.stderr.tail + (ended.exitCode === 0 ? '' : output.stdout.tail)
-    const failure = ended.failure ?? stagingFailure(open, spec, ended, errors)
+    const failure =
+      ended.failure ?? stagingFailure(open, spec, ended, errors) ?? refusedWrite(open, layout, observation, ended, errors)
     const exit = failedWith(ended, failure)
     const needsCopy = open.kind === 'overlay' && hasMetOverlayLimit(exit, errors, observation.files, layout)
     const obstacle = (): CallerView['obstacle'] => (view instanceof CallerView ? view.obstacle : undefined)
     const isComplete = failure === undefined && obstacle() === undefined
     const hasFailed = exit.exitCode !== 0 && isComplete
     if (hasFailed && !needsCopy && checkpoints?.checkpointer.blamesCheckpoint(exit.exitCode) === true) return 'rerun'
-    const accesses = isObserved && watched !== 'none' ? observation.files : undefined
+    const accesses = isObserved && watched !== 'none' ? observation : undefined
     const changeSet = new ChangeSet(spec.cwd, argv, content, accesses)
     if (isComplete) await view.collect(changeSet)
     const missesFile = MISSING_FILE.test(errors)
     const { isPinned } = observation
     // A caller without a worker may well lack the programs, and `missing | wc -l` succeeds.
-    const mayLackProgram = missesFile && inputs.hasCaller !== true && !(isObserved ? isPinned : spec.network === true)
+    const mayLackProgram = missesFile && inputs.hasCaller !== true && !(isObserved ? isPinned : spec.network !== false)
     const complaint = hasFailed || (isComplete && mayLackProgram) ? errors : undefined
     const judged = { obstacle: obstacle(), exitCode: exit.exitCode, errors: complaint, hasCaller: inputs.hasCaller }
     const move = needsCopy ? this.#leaveOverlay(inputs) : this.#verdicts?.judge(judged)
@@ -187,10 +197,9 @@ export class Slot {
     }
     const { changes } = changeSet
     const lost = exit.failure === undefined ? undefined : await keepLogs(view.written(), attempt.env, changeSet)
-    const discarded = lost === undefined ? changeSet.discarded : firstFiles(lost, spec.cwd)
+    const discarded = lost && firstFiles(lost, spec.cwd)
     const hints = await sandboxHints(open, this.#context, observation, exit.exitCode, errors)
-    const notes = [...exit.notes, ...changeSet.notes, ...hints]
-    const uncarried = changeSet.uncarried.length === 0 ? undefined : changeSet.uncarried.slice(0, MAX_LISTED_FILES)
+    const notes = [...changeSet.notes, ...hints]
     const { stdout, stderr } = output
     const observed = {
       fileAccesses: changeSet.accesses,
@@ -204,8 +213,7 @@ export class Slot {
       stdout: stdout.content,
       stderr: stderr.content,
       notes,
-      discarded,
-      uncarried
+      discarded
     }
   }
 
@@ -248,6 +256,7 @@ function failedWith(exit: Exit, failure: CommandFailure | undefined): Exit {
 async function keepLogs(written: readonly FoundFile[], env: Variables, changes: ChangeSet): Promise<FoundFile[]> {
   const logs = written.filter(({ path, stats }) => stats.isFile() && isLogFile(env, path))
   for (const log of logs) await changes.record(log.path, log, undefined)
+  await changes.finish()
   return written.filter(file => !logs.includes(file))
 }
 

@@ -11,7 +11,7 @@ const POLLS_PER_MEMORY_CHECK = process.platform === 'linux' ? 2 : 20
 const POLLS_PER_IDLE_MEMORY_CHECK = 20
 /** From SIGTERM to SIGKILL. */
 const TERMINATION_GRACE_MS = 400
-export const BACKGROUND_GRACE_MS = 10_000
+const LONG_BACKGROUND_MS = 10_000
 const SCRATCH_FULL: CommandFailure = {
   code: 'DISK_FULL',
   message: "the worker's scratch space is used up",
@@ -27,8 +27,8 @@ export interface Supervision {
   readonly timeoutMs: () => number
   /** the time of earlier runs, which counts towards the timeout and the result */
   readonly spentMs?: number
-  /** how long background processes may go on after the command has exited */
-  readonly backgroundMs: number
+  /** called if background processes go on for long after the command has exited. Without it they are killed */
+  readonly onLongBackground?: () => void
   readonly memory: MemoryClaim
   readonly pool: MemoryPool
   readonly onOutput: (stream: LogStream, bytes: Buffer) => void
@@ -45,7 +45,6 @@ export interface Exit {
   readonly startedAt: number
   readonly wallMs: number
   readonly resources: CommandResources
-  readonly notes: readonly string[]
 }
 
 export interface SupervisedCommand {
@@ -61,10 +60,9 @@ export async function supervise(
   { cwd, stdin, env, argv }: SupervisedCommand,
   limits: Supervision
 ): Promise<Exit> {
-  const { signal, gate, timeoutMs, backgroundMs, memory, pool } = limits
+  const { signal, gate, timeoutMs, onLongBackground, memory, pool } = limits
   signal.throwIfAborted()
   const startedAt = Date.now()
-  const notes: string[] = []
   let peakMiB = 0
   let failure: CommandFailure | undefined
   let countedMs = limits.spentMs ?? 0
@@ -72,6 +70,7 @@ export async function supervise(
   let isRunning = true
   let hasEnded = false
   let killAtMs = Infinity
+  let backgroundTimer: NodeJS.Timeout | undefined
   let polls = 0
   const elapsedMs = (): number => countedMs + (isRunning ? performance.now() - countedAt : 0)
   const kill = (): void => launcher.send(['signal', 'KILL'])
@@ -102,8 +101,6 @@ export async function supervise(
   const poll = setInterval(() => {
     if (!isRunning) return
     if (elapsedMs() >= killAtMs) {
-      if (failure === undefined)
-        notes.push(`background processes were killed ${backgroundMs / 1000} s after their command; add "wait" to it`)
       killAtMs = Infinity
       kill()
     } else if (failure === undefined && elapsedMs() >= timeoutMs()) {
@@ -128,7 +125,10 @@ export async function supervise(
     observer: limits.observer,
     onFrames: limits.onFrames,
     onPids: pids => void checkMemory(pids),
-    onBackground: () => (killAtMs = Math.min(killAtMs, elapsedMs() + backgroundMs))
+    onBackground: () => {
+      if (onLongBackground === undefined) killAtMs = 0
+      else backgroundTimer = setTimeout(onLongBackground, LONG_BACKGROUND_MS)
+    }
   })
   const unsubscribe = gate.onChange(followGate)
   followGate()
@@ -146,11 +146,12 @@ export async function supervise(
       ...(memory.isLimit ? { memoryLimitMiB: memory.reservedMiB } : {}),
       ...(timeoutMs() === Infinity ? {} : { timeoutMs: timeoutMs() })
     }
-    return { startedAt, ...exit, ...failed, wallMs: elapsedMs(), resources, notes }
+    return { startedAt, ...exit, ...failed, wallMs: elapsedMs(), resources }
   } finally {
     hasEnded = true
     clearInterval(poll)
     clearTimeout(interruptTimer)
+    clearTimeout(backgroundTimer)
     unsubscribe()
     signal.removeEventListener('abort', onAbort)
     pool.claims.delete(memory)

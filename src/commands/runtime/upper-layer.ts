@@ -3,6 +3,7 @@ import { tryLstat } from '../../fs/entries.ts'
 import { osPath } from '../../util/os-string.ts'
 import { type ChangeSet, type Version } from './change-set.ts'
 import { listNames } from '../shared/tree.ts'
+import type { Xattrs } from './xattrs.ts'
 
 /** What is below an upper layer. */
 export interface LowerLayer {
@@ -30,8 +31,11 @@ export interface Layers {
   readonly target: string
   readonly upper: string
   readonly lower: LowerLayer
-  /** the launcher's answer to `xattrs` for the upper layer */
-  readonly listXattrs: () => Promise<string>
+  /** by relative path */
+  readonly xattrs: {
+    readonly ofUpper: () => Promise<ReadonlyMap<string, Xattrs>>
+    readonly ofLower: (relative: string) => Promise<Xattrs>
+  }
   /** see `OverlayMount` */
   readonly leftovers?: DirectoryModes | undefined
 }
@@ -50,8 +54,6 @@ export interface UpperLayerSummary {
 
 /** Marks a directory that hides the lower ones. */
 export const OPAQUE = 'user.overlay.opaque'
-const USER_XATTR = /^user\.(?!overlay\.)/
-const ACL = 'system.posix_acl_access'
 
 export async function readUpperLayer(layers: Layers, changes: ChangeSet): Promise<UpperLayerSummary> {
   const { target, upper, leftovers } = layers
@@ -61,7 +63,7 @@ export async function readUpperLayer(layers: Layers, changes: ChangeSet): Promis
   const { versions, names: lowerNames, mountedAt } = layers.lower
   const topNames = listNames(upper)
   if (topNames.length === 0) return { dirty: [], added, parents }
-  const xattrs = parseXattrs(await layers.listXattrs())
+  const xattrs = await layers.xattrs.ofUpper()
   const lower = (path: string): Version | undefined =>
     versions(path).find(({ stats }) => stats.isDirectory() || stats.ctimeMs <= mountedAt)
   const remove = (path: string): void => {
@@ -75,7 +77,7 @@ export async function readUpperLayer(layers: Layers, changes: ChangeSet): Promis
   }
 
   const isAsLeft = (relative: string, { mode }: Stats): boolean =>
-    leftovers?.get(relative) === mode && xattrs.get(relative)?.includes(OPAQUE) !== true
+    leftovers?.get(relative) === mode && xattrs.get(relative)?.has(OPAQUE) !== true
   const isUnused = (relative: string, stats: Stats): boolean =>
     isAsLeft(relative, stats) &&
     listNames(`${upper}/${relative}`)
@@ -92,26 +94,24 @@ export async function readUpperLayer(layers: Layers, changes: ChangeSet): Promis
       remove(path)
       return true
     }
-    let before = parent === 'new' ? undefined : lower(path)
+    let before = parent === 'new' || changes.newDirectories.has(path) ? undefined : lower(path)
     if (before !== undefined && before.stats.isDirectory() !== stats.isDirectory()) {
       remove(path)
       before = undefined
     }
-    const xattrNames = xattrs.get(relative) ?? []
+    const own = xattrs.get(relative)
+    if (before?.stats.isFile() === true) before = { ...before, xattrs: await layers.xattrs.ofLower(relative) }
     // the mode of a leftover may be older than the lower one, and is not this command's doing
-    if (before === undefined || !isAsLeft(relative, stats)) await changes.record(path, { file, stats }, before)
-    const isCopiedUp = stats.isDirectory() && stats.mode === before?.stats.mode && !xattrNames.includes(OPAQUE)
+    if (before === undefined || !isAsLeft(relative, stats))
+      await changes.record(path, { file, stats, xattrs: own }, before)
+    const isMarkedOpaque = own?.has(OPAQUE) === true
+    const isCopiedUp = stats.isDirectory() && stats.mode === before?.stats.mode && !isMarkedOpaque
     if (before === undefined) added.push(relative)
     else if (isCopiedUp) parents.set(relative, stats.mode)
     else hasOnlyAdded = false
-    if (!stats.isDirectory()) {
-      // A new file inherits its ACL from the real directory too.
-      if (xattrNames.some(name => USER_XATTR.test(name) || (name === ACL && before !== undefined)))
-        changes.uncarried.push({ path, what: 'xattrs' })
-      return true
-    }
+    if (!stats.isDirectory()) return true
     const names = new Set(listNames(file))
-    const isOpaque = parent === 'opaque' || xattrNames.includes(OPAQUE)
+    const isOpaque = parent === 'opaque' || isMarkedOpaque
     const kind = before === undefined ? 'new' : isOpaque ? 'opaque' : 'merged'
     if (kind === 'opaque') for (const name of lowerNames(path)) if (!names.has(name)) removeIfSeen(`${path}/${name}`)
     let differs = kind !== 'merged' || stats.mode !== before?.stats.mode || names.size === 0
@@ -122,15 +122,4 @@ export async function readUpperLayer(layers: Layers, changes: ChangeSet): Promis
   const dirty: string[] = []
   for (const name of topNames) if (await visit(name, 'merged')) dirty.push(name)
   return { dirty, added: hasOnlyAdded ? added : undefined, parents }
-}
-
-/** The names of the extended attributes, by relative path. */
-export function parseXattrs(answer: string): ReadonlyMap<string, readonly string[]> {
-  const fields = answer.split('\0')
-  const xattrs = new Map<string, string[]>()
-  for (let i = 0; i + 1 < fields.length; i += 2) {
-    const [path = '', name = ''] = fields.slice(i, i + 2)
-    xattrs.set(path, [...(xattrs.get(path) ?? []), name])
-  }
-  return xattrs
 }

@@ -22,9 +22,9 @@ export interface ViewLayout extends LauncherOptions {
   readonly cwd: string
   /** changes here are recorded; none contains another */
   readonly recorded: readonly string[]
-  /** changes here are discarded after each command */
+  /** scratch space. Changes here are recorded where an overlay can be mounted, and else take effect at once */
   readonly temporary: readonly string[]
-  /** changes here are discarded after the job */
+  /** changes here take effect at once */
   readonly caches: readonly string[]
   /** keys and state of nodes */
   readonly hidden: readonly string[]
@@ -39,7 +39,7 @@ export interface ViewLayout extends LauncherOptions {
   /** the same, but writable */
   readonly writableMounts?: ReadonlyMap<string, string> | undefined
   readonly network: boolean
-  /** sockets that stay reachable below a temporary directory */
+  /** sockets that stay reachable through an overlay */
   readonly sockets?: readonly string[]
   /** each command must see what the client has committed before it starts */
   readonly seesCommits: boolean
@@ -65,6 +65,8 @@ export interface View {
   readonly cwd: string
   /** what the launcher puts before a path that commands see */
   readonly pathPrefix: string
+  /** the directories whose changes `collect` finds */
+  readonly recorded: readonly string[]
   /** Undoes the last command's changes and adds the next one's inputs. */
   readonly reset: (inputs: CommandInputs) => Promise<void>
   /** Shows a running command what has been committed since it started, except in the files that it has open. */

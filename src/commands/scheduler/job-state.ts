@@ -1,7 +1,7 @@
 import type { CommandJobSpec, CommandResult, CommandSpec } from '../../model/command.ts'
 import type { SchedulingMessage, WorkerOffer } from '../../protocol/commands.ts'
 import { LifetimeFilter } from './lifetimes.ts'
-import { LockTable } from './locks.ts'
+import { type LockRequest, LockTable } from './locks.ts'
 import { Losses } from './losses.ts'
 import { MachineIndex } from './machine-index.ts'
 import { OutsideRuns } from './outside-runs.ts'
@@ -43,8 +43,8 @@ export class CommandTable {
   readonly effects: SchedulerEffect[] = []
   readonly outsideRuns: OutsideRuns
   /** A command keeps its locks until the client has committed its result, unless it gives them up unused. */
-  readonly locks = new LockTable<{ seq: number; id: string; machine: JobMachine }>(({ seq, id, machine }, isBehind) =>
-    this.send(machine, { type: 'permit', seq, id, isBehind })
+  readonly locks = new LockTable<LockRequest & { id: string; machine: JobMachine }>(({ machine, ...request }, grant) =>
+    this.send(machine, { type: 'permit', ...request, ...grant })
   )
   isOneAtATime = false
   isClosed = false

@@ -1,27 +1,49 @@
+import type { Grant } from '../../protocol/commands.ts'
+
+export interface LockRequest {
+  readonly seq: number
+  /** set if the command is about to create this directory */
+  readonly claimed?: string | undefined
+}
+
 interface Lock<Request> {
   holder: number
+  /** the holder has created a directory of this name, and has not removed it */
+  isOccupied: boolean
   waiting: Request[]
 }
 
-/** The exclusive locks of a job's commands, by path. A command is known by its `seq`. */
-export class LockTable<Request extends { readonly seq: number }> {
+/**
+ * The exclusive locks of a job's commands, by path. A command is known by its `seq`.
+ *
+ * Creating a directory takes its lock too. While the directory exists, other commands that would create it are told
+ * that it is taken. Once it has been removed, they wait as for any lock.
+ */
+export class LockTable<Request extends LockRequest> {
   readonly #locks = new Map<string, Lock<Request>>()
   /** the locks under which a command has changed files */
   readonly #used = new Set<string>()
-  readonly #onGrant: (request: Request, isBehind: boolean) => void
+  readonly #onAnswer: (request: Request, grant: Grant) => void
 
-  constructor(onGrant: (request: Request, isBehind: boolean) => void) {
-    this.#onGrant = onGrant
+  constructor(onAnswer: (request: Request, grant: Grant) => void) {
+    this.#onAnswer = onAnswer
   }
 
-  /** Grants the lock now or later. Returns false if waiting for it would be a deadlock. */
+  /** Answers now or later. Returns false if waiting would be a deadlock. */
   acquire(path: string, request: Request): boolean {
-    const lock = this.#locks.get(path) ?? { holder: request.seq, waiting: [] }
+    const lock = this.#locks.get(path) ?? { holder: request.seq, isOccupied: false, waiting: [] }
     this.#locks.set(path, lock)
-    if (lock.holder === request.seq) this.#onGrant(request, this.#used.has(path))
-    else if (this.#waitsFor(lock.holder, request.seq)) return false
-    else lock.waiting.push(request)
+    const mustWait = lock.holder !== request.seq && !(lock.isOccupied && request.claimed !== undefined)
+    if (mustWait && this.#waitsFor(lock.holder, request.seq)) return false
+    lock.waiting.push(request)
+    this.#answer(path, lock)
     return true
+  }
+
+  /** The holder has removed its directory, and keeps the lock until its changes are committed. */
+  vacate(path: string, seq: number): void {
+    const lock = this.#locks.get(path)
+    if (lock?.holder === seq) lock.isOccupied = false
   }
 
   release(path: string, seq: number): void {
@@ -30,8 +52,17 @@ export class LockTable<Request extends { readonly seq: number }> {
     const [next] = lock.waiting
     if (next === undefined) return void this.#locks.delete(path)
     lock.holder = next.seq
-    for (const request of lock.waiting) if (request.seq === next.seq) this.#onGrant(request, this.#used.has(path))
-    lock.waiting = lock.waiting.filter(request => request.seq !== next.seq)
+    lock.isOccupied = false
+    this.#answer(path, lock)
+  }
+
+  #answer(path: string, lock: Lock<Request>): void {
+    lock.isOccupied ||= lock.waiting.some(({ seq, claimed }) => seq === lock.holder && claimed !== undefined)
+    for (const request of lock.waiting.splice(0)) {
+      if (request.seq === lock.holder) this.#onAnswer(request, { isBehind: this.#used.has(path) })
+      else if (lock.isOccupied && request.claimed !== undefined) this.#onAnswer(request, { isTaken: true })
+      else lock.waiting.push(request)
+    }
   }
 
   /** Also withdraws the command's requests. */

@@ -1,8 +1,7 @@
-import type { CommandJobSpec, CommandResult } from '../../model/command.ts'
+import { type CommandJobSpec, type CommandResult, DEFAULT_TRIES } from '../../model/command.ts'
 import { describeFailure, isSuspectReply, missedSomething } from './results.ts'
 import type { CommandTask, JobMachine } from './task.ts'
 
-const DEFAULT_TRIES = 2
 /** A machine is dropped once others have completed this many of its failures, and more than it has completed. */
 const MAX_CONTRADICTIONS = 2
 /** Of several failures the one on the caller's machine is reported, because the user can reproduce it. */
@@ -46,7 +45,7 @@ export function judge(spec: CommandJobSpec, machines: readonly JobMachine[], att
   task.failedOn ??= new Map()
   task.failedOn.set(machine, describeFailure(result))
   if (!isExcused) task.failures++
-  const tries = spec.tries ?? (spec.inPlace === true ? 1 : DEFAULT_TRIES)
+  const { tries = DEFAULT_TRIES } = spec
   const isPermanent = !isExcused && result.failure?.code === 'MEMORY_EXCEEDED'
   const rank = isExcused ? 0 : machine.isLocal ? LOCAL_RANK : 1
   const used = isExcused ? task.failures : Math.max(task.failures, attempt.outsideRuns)
@@ -77,7 +76,8 @@ function isMachineAtFault(
       other => other !== machine && other.slots.size > 0 && task.failedOn?.has(other) !== true && isBetter(other)
     )
   if (code === undefined) return missedSomething(result) && hasOther(({ isLocal }) => isLocal)
-  if (code !== 'MEMORY_EXCEEDED') return code !== 'TIMEOUT' && hasOther(() => true)
+  if (code === 'TIMEOUT' || code === 'WRITE_REFUSED') return false
+  if (code !== 'MEMORY_EXCEEDED') return hasOther(() => true)
   return spec.memoryMiB === undefined && hasOther(({ offer }) => offer.memoryMiB > machine.offer.memoryMiB)
 }
 

@@ -1,4 +1,4 @@
-import type { CommandJobSpec } from '../../model/command.ts'
+import { type CommandJobSpec, DEFAULT_TRIES } from '../../model/command.ts'
 
 /** Counts the runs of each command that may have had effects outside its files. */
 export class OutsideRuns {
@@ -28,6 +28,6 @@ export class OutsideRuns {
   }
 
   isExhausted(seq: number): boolean {
-    return this.of(seq) >= (this.#spec.maxOutsideRuns ?? Infinity)
+    return this.of(seq) >= (this.#spec.tries ?? DEFAULT_TRIES)
   }
 }

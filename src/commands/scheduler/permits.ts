@@ -1,6 +1,6 @@
-// A command waits before its first connection and before each exclusive lock, until the scheduler permits it. So the
-// scheduler knows which commands have acted outside, even on a machine that it can no longer reach. All others can be
-// copied, moved or restarted without repeating an effect.
+// A command waits before its first connection, an exclusive lock or a new directory, until the scheduler permits it. So
+// the scheduler knows which commands have acted outside, even on a machine that it can no longer reach. All others can
+// be copied, moved or restarted without repeating an effect.
 import { localhostOf } from '../../model/command.ts'
 import type { WorkerJobMessage } from '../../protocol/commands.ts'
 import type { CommandTable } from './job-state.ts'
@@ -12,8 +12,9 @@ type IntentMessage = Extract<WorkerJobMessage, { type: 'intent' }>
 export function decideIntent(job: CommandTable, machine: JobMachine, { seq, id, run, intent }: IntentMessage): void {
   const task = machine.assigned.get(seq)
   if (task === undefined || task.state === 'done' || machine.cancelled.has(seq)) return
-  if (intent.kind === 'lock') {
-    if (!job.locks.acquire(intent.path, { seq, id, machine })) job.cancelRun(machine, seq)
+  if ('path' in intent) {
+    const claimed = intent.kind === 'claim' ? intent.path : undefined
+    if (!job.locks.acquire(intent.path, { seq, id, machine, claimed })) job.cancelRun(machine, seq)
     return
   }
   if (!job.outsideRuns.has(seq, run)) {

@@ -9,7 +9,7 @@ export const LOST_IN_PLACE: CommandFailure = {
 
 export const NOT_REPEATED: CommandFailure = {
   code: 'NOT_REPEATED',
-  message: 'it was cut short after it had connected to something, and --retries allows no further run',
+  message: 'it was cut short after it had connected to something, and only --retries allows a further run',
   remedy: 'check what it has done there, then use --resume-failed'
 }
 

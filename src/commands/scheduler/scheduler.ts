@@ -117,7 +117,7 @@ export class CommandScheduler {
       case 'intent':
         return decideIntent(this.#job, machine, message)
       case 'unlocked':
-        return this.#job.locks.release(message.path, message.seq)
+        return this.#job.locks[message.hasChanges ? 'vacate' : 'release'](message.path, message.seq)
       case 'cut-off':
         return machine.recordCutOff(message.seq, message.ranMs)
       case 'returned':

@@ -4,6 +4,7 @@ import { CommandScheduler } from '../scheduler/scheduler.ts'
 import { machineSummaries, notPlacedError, runningOn, slotStatus } from '../scheduler/status.ts'
 import type { JobMachine } from '../scheduler/task.ts'
 import { type JobDemand, type PoolOutlook } from '../../coordinator/pools/demand.ts'
+import { tryLstat } from '../../fs/entries.ts'
 import { removeEntry } from '../shared/tree.ts'
 import {
   type CommandEvent,
@@ -44,6 +45,12 @@ interface JobParts {
   readonly directory: JobScratch
   readonly links: WorkerLinks
   readonly recorder: JobRecorder
+}
+
+/** The scheduler forgets a claim once its command has been committed. */
+function withCommittedDirectory(permit: Extract<SchedulingMessage, { type: 'permit' }>): SchedulingMessage {
+  const exists = permit.claimed !== undefined && tryLstat(permit.claimed) !== undefined
+  return exists ? { ...permit, isTaken: true } : permit
 }
 
 /** One running command job: connects its scheduler to workers, the caller's files and the client. */
@@ -413,6 +420,7 @@ export class RunningCommandJob {
     const member = this.#members.of(machine)
     // a message that was planned for an earlier connection is void
     if (member === undefined || machine.state !== 'ready') return
+    if (message.type === 'permit') return member.to.send(withCommittedDirectory(message))
     if (machine.isLocal) return member.to.send(message)
     const failed = this.#remote.send(member, message)
     if (failed === undefined) return

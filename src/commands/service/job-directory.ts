@@ -206,7 +206,7 @@ export class JobScratch {
 }
 
 /** Covers what can change a command's result. */
-function digestOfSpec({ maxOutsideRuns: _runs, resourceLimits: _limits, ...spec }: CommandJobSpec): string {
+function digestOfSpec({ resourceLimits: _limits, ...spec }: CommandJobSpec): string {
   const { name: _name, priority: _priority, liveOutput: _live, env, ...rest } = spec
   const sorted = (object: object): unknown[] => Object.entries(object).sort(([a], [b]) => (a < b ? -1 : 1))
   return hash('sha256', JSON.stringify([sorted(env), sorted(rest)]))

@@ -1,11 +1,11 @@
-import { existsSync, realpathSync } from 'node:fs'
 import { isAbsolute, join } from 'node:path'
-import { isWithin, outermost } from '../../fs/entries.ts'
+import { isWithin, outermost, tryRealpath } from '../../fs/entries.ts'
 import type { CommandJobSpec } from '../../model/command.ts'
 import type { Variables } from '../../model/task.ts'
 import { clusterDirectory, privateDirectories } from '../../util/paths.ts'
 import { threadCounts } from '../../runtime/task-layout.ts'
 import type { ViewLayout } from '../runtime/view.ts'
+import { unixSocketPaths } from './listeners.ts'
 
 /** Variables that describe a machine or a login session. Another machine uses its own. */
 const MACHINE_VARIABLE = new RegExp(
@@ -94,14 +94,13 @@ export function jobDirectories(
     )
   const temporary = scratch(['/tmp', '/var/tmp', env['TMPDIR']], [...recorded, ...hidden])
   const cache = env['XDG_CACHE_HOME'] ?? join(env['HOME'] ?? '', '.cache')
-  const caches = scratch([cache], [...temporary, ...hidden]).filter(
-    path => ![cwd, ...writable].some(used => isWithin(used, [path]))
-  )
-  // A command that may use the network may use the SSH agent to log in.
-  const sockets = network === true ? existing([env['SSH_AUTH_SOCK']]) : []
+  const caches = scratch([cache], [...recorded, ...temporary, ...hidden])
+  // A command that may use the network may use local servers too, such as the SSH agent.
+  const servers = network === false ? [] : existing([env['SSH_AUTH_SOCK'], ...unixSocketPaths()])
+  const sockets = [...new Set(servers)].filter(path => !isWithin(path, hidden))
   return { cwd, recorded, hidden, temporary, caches, sockets }
 }
 
 function existing(paths: readonly (string | undefined)[]): string[] {
-  return paths.flatMap(path => (path !== undefined && existsSync(path) ? realpathSync(path) : []))
+  return paths.flatMap(path => (path === undefined ? [] : (tryRealpath(path) ?? [])))
 }

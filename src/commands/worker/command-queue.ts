@@ -90,7 +90,7 @@ export class CommandQueue {
         this.#returnTasks(task => task.seq === message.seq)
         break
       case 'permit':
-        this.#laneOf(message.seq)?.task?.permits?.grant(message.id, message.isBehind)
+        this.#laneOf(message.seq)?.task?.permits?.grant(message.id, message)
         break
       case 'adopt':
         for (const seq of message.seqs) this.#adopt(seq)
@@ -251,8 +251,8 @@ export class CommandQueue {
     if (!link.isAttached) return
     this.#reportProgress()
     const startedAt = Math.min(...this.running.map(task => task.startedAt))
-    const { caller, recorded, temporary, caches } = context.layout
-    caller?.root.poll(Date.now() - startedAt, [...recorded, ...temporary, ...caches])
+    const { caller, recorded, temporary } = context.layout
+    caller?.root.poll(Date.now() - startedAt, [...recorded, ...temporary])
   }
 
   /** Tells the coordinator which commands run, and which wait for other jobs, whenever that changes. */

@@ -1,11 +1,11 @@
 import { randomUUID } from 'node:crypto'
-import type { Intent } from '../../protocol/commands.ts'
+import type { Grant, Intent } from '../../protocol/commands.ts'
 import type { Permits } from '../runtime/observer/observation.ts'
 import type { JobLink } from './job-link.ts'
 
 interface Request {
   readonly intent: Intent
-  readonly resolve: (isBehind: boolean) => void
+  readonly resolve: (grant: Grant) => void
   isGranted: boolean
 }
 
@@ -24,35 +24,36 @@ export class RunPermits implements Permits {
 
   get hasActedOutside(): boolean {
     return [...this.#requests.values()].some(
-      ({ intent, isGranted }) => isGranted && intent.kind !== 'lock' && !('unusedPort' in intent)
+      ({ intent, isGranted }) => isGranted && !('path' in intent) && !('unusedPort' in intent)
     )
   }
 
-  async ask(intent: Intent): Promise<boolean> {
-    if (this.#send === undefined) return false
+  async ask(intent: Intent): Promise<Grant> {
+    if (this.#send === undefined) return {}
     const id = randomUUID()
-    const permit = new Promise<boolean>(resolve => this.#requests.set(id, { intent, resolve, isGranted: false }))
+    const permit = new Promise<Grant>(resolve => this.#requests.set(id, { intent, resolve, isGranted: false }))
     this.#request(id, intent)
     return await permit
   }
 
-  unlock(path: string): void {
+  unlock(path: string, hasChanges: boolean): void {
     for (const [id, { intent }] of this.#requests)
-      if (intent.kind === 'lock' && intent.path === path) this.#requests.delete(id)
-    this.#send?.({ type: 'unlocked', seq: this.#seq, path })
+      if (!hasChanges && 'path' in intent && intent.path === path) this.#requests.delete(id)
+    this.#send?.({ type: 'unlocked', seq: this.#seq, path, hasChanges })
   }
 
-  grant(id: string, isBehind = false): void {
+  grant(id: string, grant: Grant): void {
     const request = this.#requests.get(id)
     if (request === undefined) return
     request.isGranted = true
-    request.resolve(isBehind)
+    if (grant.isTaken === true) this.#requests.delete(id)
+    request.resolve(grant)
   }
 
   /** For a coordinator that has adopted the command, and may know nothing of its requests and locks. */
   resend(): void {
     for (const [id, { intent, isGranted }] of this.#requests)
-      if (!isGranted || intent.kind === 'lock') this.#request(id, intent)
+      if (!isGranted || 'path' in intent) this.#request(id, intent)
   }
 
   /** Lets the handler of an interrupted command do its work, though the scheduler is done with the command. */

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { LOST_IN_PLACE, resultOfFailure, transferFailure } from '../scheduler/results.ts'
 import { checkpointGraceMs, DEFAULT_CHECKPOINT_INTERVAL_MS } from '../../model/checkpoint.ts'
-import type { CommandResult } from '../../model/command.ts'
+import { type CommandResult, DEFAULT_TRIES } from '../../model/command.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { LossCause } from '../../model/lost-time.ts'
 import { MIN_APP_MEMORY_MIB } from '../../model/task.ts'
@@ -132,7 +132,7 @@ export class CommandRunner {
       try {
         const outcome = await this.#runAdmitted(permit, memory, replies)
         if (typeof outcome !== 'string') {
-          const isLastRun = spec.maxOutsideRuns === 1 && task.permits?.hasActedOutside === true
+          const isLastRun = (spec.tries ?? DEFAULT_TRIES) === 1 && task.permits?.hasActedOutside === true
           if (outcome.failure?.code !== 'MEMORY_EXCEEDED' || memory.isLimit || hasAllMemory || isLastRun)
             return {
               seq: task.seq,

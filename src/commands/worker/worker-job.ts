@@ -207,9 +207,10 @@ export class WorkerJob {
     const place = { dir, layout: directories, isSandboxed: viewKind !== 'unsandboxed-copy' }
     const venv = python && (await JobVenv.create(this.#provision(python, env), place))
     const snapshot = entries && (await this.#stageSnapshot(venv?.extendSnapshot(entries) ?? entries, dir))
-    const wantsNetwork = spec.network ?? spec.persistent !== undefined
+    const wantsNetwork = spec.network !== false
     const isSandboxed = viewKind === 'overlay' || viewKind === 'copy'
-    const canBlockNetwork = !isSandboxed || (await bubblewrapFeatures()).unshareNet
+    if (!wantsNetwork && !(isSandboxed && (await bubblewrapFeatures()).unshareNet))
+      throw new Error('--no-network needs a sandbox with network namespaces, which commands do not get there')
     const needsSshConfig = wantsNetwork && isSandboxed && view === undefined
     const layout = {
       ...directories,
@@ -218,16 +219,12 @@ export class WorkerJob {
       imported: [],
       snapshot,
       caller: view?.caller,
-      network: wantsNetwork || !canBlockNetwork,
+      network: wantsNetwork,
       seesCommits: spec.lockstep === true,
       niceness: host.state.owner.rules?.nice ?? 0
     }
     const notify = (message: string): void => to.send({ type: 'notice', message })
-    if (!wantsNetwork && !canBlockNetwork) notify('there are no network namespaces, so commands can use the network')
-    if (viewKind === 'unsandboxed-copy')
-      notify(
-        'there is no sandbox, so commands can use the network, and a write to an absolute path takes effect at once'
-      )
+    if (viewKind === 'unsandboxed-copy') notify('there is no sandbox, so a write to an absolute path takes effect at once')
     const context = { spec, env: venv?.activate(env) ?? env, redirect: venv?.redirect, layout, dir, viewKind, notify }
     this.#closed.signal.throwIfAborted()
     if (!isLocal) this.#held?.createDirectory()

@@ -1,5 +1,5 @@
 // Runs the same bash lines with `map` and with GNU parallel.
-import { createHash } from 'node:crypto'
+import { hash } from 'node:crypto'
 import { lstatSync, readdirSync, readFileSync, readlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import type { UserMachines } from '../../support/user-machines.ts'
@@ -18,14 +18,15 @@ export const linesOf = (name: string) =>
 /** CI runs each line in one of its places. The release runs it in the others. */
 export type Places = 'one' | 'others'
 
-/** Type, mode and content of everything below a directory. */
-function treeOf(root: string, directory = ''): readonly string[] {
+/** Type, mode, hard links and content of everything below a directory. */
+export function treeOf(root: string, directory = ''): readonly string[] {
   return readdirSync(join(root, directory)).flatMap(name => {
     const path = join(root, directory, name)
     const info = lstatSync(path)
     const entry = `${join(directory, name)} ${info.mode.toString(8)}`
     if (info.isDirectory()) return [entry, ...treeOf(root, join(directory, name))]
-    return `${entry} ${info.isFile() ? createHash('md5').update(readFileSync(path)).digest('hex') : readlinkSync(path)}`
+    if (info.isSymbolicLink()) return `${entry} ${readlinkSync(path)}`
+    return info.isFile() ? `${entry} ${info.nlink} ${hash('md5', readFileSync(path))}` : entry
   })
 }
 

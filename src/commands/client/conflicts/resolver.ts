@@ -1,4 +1,5 @@
 import { tryLstat } from '../../../fs/entries.ts'
+import { DEFAULT_TRIES } from '../../../model/command.ts'
 import { NO_RESULT } from '../journal.ts'
 import { listed } from '../notices.ts'
 import type { CommandSession } from '../session.ts'
@@ -33,7 +34,7 @@ export interface Rerun<C extends FilledCommand> extends Pick<Rejected<C>, 'task'
 /**
  * Detects write conflicts. Commands run at once, and each result is committed or dropped as soon as it arrives:
  *
- * - Appends commute, and of overwrites every version is kept. The result is committed.
+ * - Appends commute, and of overwrites the last one stays. The result is committed.
  * - If the command has read a file that it changes, and that version is gone, it runs again. When reruns conflict with
  *   each other, they take turns. If a rerun repeats outside effects, the whole job goes on one command at a time.
  * - If the command may not act outside again, it fails, and its versions are kept beside the others.
@@ -42,7 +43,7 @@ export class ConflictResolver<C extends FilledCommand> {
   needsOneAtATime = false
   readonly #session: CommandSession<C>
   readonly #paths: SharedPaths<C>
-  readonly #maxOutsideRuns: number
+  readonly #tries: number
   /** by seq */
   readonly #running = new Map<number, Rejected<C>>()
   #waiting: Rejected<C>[] = []
@@ -51,10 +52,10 @@ export class ConflictResolver<C extends FilledCommand> {
   /** files that commands read, and that have changed since `next` */
   readonly #unsettled = new Set<string>()
 
-  constructor(session: CommandSession<C>, maxOutsideRuns = Infinity) {
+  constructor(session: CommandSession<C>, tries = DEFAULT_TRIES) {
     this.#session = session
     this.#paths = new SharedPaths(session)
-    this.#maxOutsideRuns = maxOutsideRuns
+    this.#tries = tries
   }
 
   /** The commands that have had a result, and neither run nor have ended. */
@@ -89,7 +90,7 @@ export class ConflictResolver<C extends FilledCommand> {
       if ((earlier?.paths.has(path) === true || run.outsideRuns > 0) && !this.#turns.has(path))
         this.#turns.set(path, undefined)
     }
-    if (run.outsideRuns >= this.#maxOutsideRuns) await this.#keepBeside(run, all, conflicts)
+    if (run.outsideRuns >= this.#tries) await this.#keepBeside(run, all, conflicts)
     else this.#reject(run, earlier, all, conflicts)
   }
 
@@ -153,8 +154,8 @@ export class ConflictResolver<C extends FilledCommand> {
     })
     const problem =
       `${listed(conflicts.map(({ path }) => root.display(path)))} changed after this command had read it, and ` +
-      "--retries allows no run that repeats its requests; what it wrote there is kept under the command's number; " +
-      'use --in-place or -j1'
+      "a further run would repeat its requests; what it wrote there is kept under the command's number; " +
+      'use flock, --in-place or -j1, or allow that run with --retries'
     const result = { ...run.result, changes, ending: { ...run.result.ending, exitCode: NO_RESULT, problem } }
     await this.#commit(
       { ...run, result },

@@ -63,13 +63,16 @@ export class SharedPaths<C extends FilledCommand> {
     this.#code = new CommandCode(session.context.list)
   }
 
-  /** Leaves out the changes that cannot conflict: those to directories, symlinks, attributes and empty lock files. */
+  /** Leaves out the changes that cannot conflict: those to directories, links, attributes and empty lock files. */
   async assess(run: ObservedRun<C>): Promise<Assessment[]> {
     const { list, sync, uses, notices } = this.#session.context
     const assessments: Assessment[] = []
     for (const [i, change] of run.result.changes.entries()) {
-      if (change.kind === 'directory' || change.kind === 'symlink') continue
+      if (change.kind === 'directory' || change.kind === 'fifo') continue
       const path = resolve(list.root.path, change.path)
+      const lost = await this.#lostCreation(path, change, run.accesses?.[i])
+      if (lost !== undefined) assessments.push(lost)
+      if (lost !== undefined || change.kind === 'symlink' || change.kind === 'link') continue
       // A command may have written the content that the file had, as for a maximum.
       if (change.kind === 'attributes' && uses.get(path) !== 'read') continue
       if (this.#find(path) !== undefined) await sync(path)
@@ -80,11 +83,21 @@ export class SharedPaths<C extends FilledCommand> {
       const subject = { path, change, current, access, isGuessed: run.accesses === undefined && run.outsideRuns > 0 }
       const { use } = access
       const isBlind = use === 'appended' || use === 'overwritten'
+      if (access.isCacheEntry === true && run.outsideRuns > 0) continue
       const verdict = decide(isBlind ? await this.#blindWrite(run, subject, use) : this.#update(run, subject, use))
       if (verdict === 'repeated-line') notices.file('sameOpening', list.root.display(path))
       assessments.push({ ...subject, conflict: verdict === 'repeated-line' ? undefined : verdict })
     }
     return assessments
+  }
+
+  /** Of the commands that create a file exclusively, the first to be committed wins. */
+  async #lostCreation(path: string, change: Change, access?: FileAccess | null): Promise<Assessment | undefined> {
+    if (access?.isExclusive !== true || change.kind === 'remove') return undefined
+    await this.#session.context.sync(path)
+    const current = tryLstat(path)
+    if (current === undefined && !this.#session.committer.isDeferred(path)) return undefined
+    return { path, change, current, access, isGuessed: false, conflict: 'filled' }
   }
 
   /** Call before a run is committed. Tells the committer how its files are used, and returns its rank. */

@@ -1,13 +1,13 @@
 import { dirname } from 'node:path'
 import type { BlockDirectory } from '../../../data/blocks/block-directory.ts'
 import { tryStat } from '../../../fs/entries.ts'
+import { DEFAULT_TRIES } from '../../../model/command.ts'
 import { allowsUntrustedWorkers } from '../exposure-checks.ts'
 import type { PlannedTask, TaskList } from '../tasks.ts'
 import type { CommandRequest, FilledCommand } from '../types.ts'
 import { type CommandChunk, type IsolatedCommand, mapApp } from './chunks.ts'
 import { mapManifest } from './manifest.ts'
 
-const DEFAULT_TRIES = 2
 
 export function isolatedCommand({ command, named }: PlannedTask, { root }: Pick<TaskList, 'root'>): IsolatedCommand {
   const directories = named

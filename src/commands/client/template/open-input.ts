@@ -66,9 +66,8 @@ export function isPlainList(head: Buffer, delimiter = '\n'): boolean {
 /**
  * Expands the lines of standard input as they arrive. The commands are those that the whole input would give.
  * @param request its only source is standard input
- * @param hasNetwork the user has asked for the network, so it does not depend on the input
  */
-export async function* expandOpenLines(request: ExpandRequest, hasNetwork: boolean): Expansions {
+export async function* expandOpenLines(request: ExpandRequest): Expansions {
   const leadingCount = Number(request.skipFirstLine === true) + Number(request.header === true)
   const rowsPerCommand = Math.max(1, request.maxArgs ?? 1)
   const leading: string[] = []
@@ -88,7 +87,7 @@ export async function* expandOpenLines(request: ExpandRequest, hasNetwork: boole
     const count = rows.length - (rows.length % rowsPerCommand)
     if (needsAll || count === 0) continue
     const expansion = await expand(rows.slice(0, count))
-    const reason = firstSeq === 1 ? whyAllInputIsNeeded(expansion, request, hasNetwork) : undefined
+    const reason = firstSeq === 1 ? whyAllInputIsNeeded(expansion, request) : undefined
     if (reason !== undefined) {
       request.warn?.(`commands start when standard input ends: ${reason}`)
       needsAll = true
@@ -102,8 +101,7 @@ export async function* expandOpenLines(request: ExpandRequest, hasNetwork: boole
 }
 
 /** The reason if later lines could change what the first commands mean. */
-function whyAllInputIsNeeded(first: Expansion, request: ExpandRequest, hasNetwork: boolean): string | undefined {
-  if (first.isOnline && !hasNetwork) return 'they get the network only if every input is a URL; add --network'
+function whyAllInputIsNeeded(first: Expansion, request: ExpandRequest): string | undefined {
   const [command] = first.commands
   const hasColumns = request.colsep !== undefined || request.header === true
   if (hasColumns && command !== undefined && unknownColumnWarnings(first.template, command.args).length > 0)

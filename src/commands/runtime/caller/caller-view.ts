@@ -9,7 +9,8 @@ import { Launcher } from '../launcher.ts'
 import { type OverlayMount, MS_BIND, Overlays } from '../overlays.ts'
 import { sandboxArgs } from '../sandbox.ts'
 import { type FoundFile, listNames, removeEntry } from '../../shared/tree.ts'
-import { OPAQUE, parseXattrs } from '../upper-layer.ts'
+import { OPAQUE } from '../upper-layer.ts'
+import type { Xattrs } from '../xattrs.ts'
 import { type CallerAccess, type CommandInputs, MAX_VIEW_AGE_MS, type View, type ViewLayout } from '../view.ts'
 import { CallerLowerLayer } from './lower-layer.ts'
 import { type Obstacle, obstacleOf, SlotWatch } from './slot-watch.ts'
@@ -27,6 +28,7 @@ export class CallerView implements View {
   readonly launcher: Launcher
   readonly cwd: string
   readonly pathPrefix = '/..'
+  readonly recorded: readonly string[]
   readonly #caller: CallerAccess
   readonly #isPersistent: boolean
   readonly #dir: string
@@ -39,13 +41,13 @@ export class CallerView implements View {
     this.#caller = caller
     this.#isPersistent = layout.isPersistent === true
     this.#dir = dir
-    const mounts = (['recorded', 'temporary', 'caches'] as const)
+    const mounts = (['recorded', 'temporary'] as const)
       .flatMap(role => layout[role].map(target => ({ role, target })))
       .map((mount, id): OverlayMount => ({ ...mount, id, lower: ['real'], dirty: [] }))
     this.#overlays = new Overlays(layout, dir, mounts, this.pathPrefix)
-    const overlaid = mounts.map(({ target }) => target)
+    this.recorded = mounts.map(({ target }) => target)
     this.#watch = new SlotWatch(
-      overlaid,
+      this.recorded,
       () => this.launcher.send(['signal', 'KILL']),
       async () => await this.#forgetStale()
     )
@@ -87,7 +89,7 @@ export class CallerView implements View {
     const stale = this.#staleMounts()
     // the parents of a bytecode cache would bring a removed directory back
     if (this.#watch.hasRemovedDirectory)
-      for (const mount of stale) if (mount.role === 'recorded') mount.dirty = listNames(this.#overlays.upperOf(mount))
+      for (const mount of stale) mount.dirty = listNames(this.#overlays.upperOf(mount))
     this.#watch.clear()
     this.#overlays.remount(this.launcher, mount => stale.includes(mount))
   }
@@ -132,10 +134,10 @@ export class CallerView implements View {
   }
 
   async collect(changes: ChangeSet): Promise<void> {
-    const recorded = this.#overlays.mounts.filter(({ role }) => role === 'recorded')
+    const recorded = this.#overlays.mounts.filter(({ role }) => role === 'recorded' || !this.#isPersistent)
     let scratch: string | undefined
     const scratchDirectory = (): string => (scratch ??= mkdtempSync(join(this.#dir, 'lower-')))
-    const lower = new CallerLowerLayer(this.#caller.root, scratchDirectory, !this.#isPersistent)
+    const lower = new CallerLowerLayer(this.#caller.root, scratchDirectory, !this.#isPersistent, changes.newDirectories)
     try {
       for (const mount of recorded)
         await lower
@@ -168,10 +170,10 @@ export class CallerView implements View {
   }
 
   #opacityIn({ id, target }: OverlayMount): (path: string) => Promise<boolean> {
-    let xattrs: ReturnType<typeof parseXattrs> | undefined
+    let xattrs: ReadonlyMap<string, Xattrs> | undefined
     return async path => {
-      xattrs ??= parseXattrs(await this.launcher.ask(['xattrs', `${id}/upper`]))
-      return xattrs.get(path.slice(target.length + 1))?.includes(OPAQUE) === true
+      xattrs ??= await this.launcher.xattrsBelow(`${id}/upper`)
+      return xattrs.get(path.slice(target.length + 1))?.has(OPAQUE) === true
     }
   }
 

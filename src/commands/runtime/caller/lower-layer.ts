@@ -26,11 +26,16 @@ export class CallerLowerLayer implements LowerLayer {
   readonly #root: CallerRoot
   readonly #scratch: () => string
   readonly #fetchesUnread: boolean
+  readonly #newDirectories: ReadonlySet<string>
   readonly #versions = new Map<string, Version>()
   readonly #names = new Map<string, string[]>()
 
-  /** @param scratch returns a directory for the content of versions */
-  constructor(root: CallerRoot, scratch: () => string, fetchesUnread: boolean) {
+  /**
+   * @param scratch returns a directory for the content of versions
+   * @param newDirectories see `ChangeSet`
+   */
+  constructor(root: CallerRoot, scratch: () => string, fetchesUnread: boolean, newDirectories: ReadonlySet<string>) {
+    this.#newDirectories = newDirectories
     this.#root = root
     this.#scratch = scratch
     this.#fetchesUnread = fetchesUnread
@@ -56,7 +61,7 @@ export class CallerLowerLayer implements LowerLayer {
     for (const name of listNames(upper)) {
       const [file, path] = [join(upper, name), join(target, name)]
       const stats = lstatSync(osPath(file))
-      if (name === '__pycache__' && stats.isDirectory()) continue
+      if (stats.isDirectory() && (name === '__pycache__' || this.#newDirectories.has(path))) continue
       this.current = path
       const node = await this.#root.tree.find(path)
       if (!stats.isDirectory()) this.dependencies.add(path)

@@ -7,6 +7,18 @@ export type FileCall = 'read' | 'write' | 'update' | 'append' | 'append-read' | 
 export interface ObservedFile extends FileAccess {
   /** its size when it was first opened for appending */
   readonly baseSize: number
+  /** the command has removed the file that had this name, or renamed another over it */
+  readonly wasUnlinked?: boolean | undefined
+}
+
+interface ReportContext {
+  /** is removed from each path */
+  readonly pathPrefix: string
+  readonly tracesReads: boolean
+  /** the run cannot be repeated to find out more */
+  readonly isPinned: boolean
+  /** temporary and cache directories */
+  readonly isScratch: (path: string) => boolean
 }
 
 export interface FileHistory {
@@ -22,18 +34,25 @@ export interface FileHistory {
 
 const APPENDING: ReadonlySet<FileCall> = new Set(['append', 'append-read', 'lock'])
 
-/** @param pathPrefix is removed from each path */
-export function parseAccesses(report: string, pathPrefix: string, tracesReads: boolean): Map<string, ObservedFile> {
+export function parseAccesses(report: string, context: ReportContext): Map<string, ObservedFile> {
+  const { pathPrefix, tracesReads, isPinned, isScratch } = context
   const fields = report.split('\0')
   const files = new Map<string, ObservedFile>()
   for (let i = 0; i + 1 < fields.length; i += 2) {
     const [names = '', ...numbers] = (fields[i + 1] ?? '').split(' ')
-    const [isGuarded, isCached, size = -1, mtimeMs = 0, baseSize = -1, isInherited] = numbers.map(Number)
+    const [isGuarded, isExclusive, isUnlinked, ...state] = numbers.map(Number)
+    const [isCached, size = -1, mtimeMs = 0, baseSize = -1, isInherited] = state
+    const path = (fields[i] ?? '').slice(pathPrefix.length)
     const calls = names.split(',') as FileCall[]
     const [wasEmpty, wasLookedUp] = [size <= 0, isCached === 1]
-    const use = useOf({ calls, wasEmpty, wasLookedUp, baseSize, tracesReads })
-    files.set((fields[i] ?? '').slice(pathPrefix.length), {
+    // Commands that run at once do not wait for each other's appends in a shell either.
+    const mayIgnoreReads = isPinned && calls.every(call => APPENDING.has(call))
+    const use = useOf({ calls, wasEmpty, wasLookedUp, baseSize, tracesReads: tracesReads || mayIgnoreReads })
+    files.set(path, {
       use,
+      isExclusive: isExclusive === 1 || undefined,
+      wasUnlinked: isUnlinked === 1 || undefined,
+      isCacheEntry: (isUnlinked === 1 && size < 0 && isScratch(path)) || undefined,
       seen:
         !tracesReads && !wasEmpty && wasLookedUp ? undefined : accessStamp(size < 0 ? undefined : { size, mtimeMs }),
       emptiness: wasEmpty ? (wasLookedUp || calls.includes('append-read') ? 'checked' : 'unchecked') : undefined,

@@ -20,6 +20,7 @@ const NOTIFY: Instruction = [RETURN, 0x7fc0_0000]
 const argument = (index: number): Instruction => [LOAD, ARGUMENTS_OFFSET + 8 * index]
 const unless = (index: number, test: number, value: number): Rule => [argument(index), [test, value, 1], NOTIFY, ALLOW]
 
+const WRITING_OPENS = constants.O_WRONLY | constants.O_RDWR | constants.O_EXCL
 const UNOBSERVED_OPENS = constants.O_DIRECTORY | O_PATH | OBSERVER_CONSTANTS.own_open
 const UNLESS_OWN: Rule = [[LOAD, ARGUMENTS_OFFSET + 4], [JUMP_IF_EQUAL, OBSERVER_CONSTANTS.own_open, 1], NOTIFY, ALLOW]
 
@@ -43,7 +44,7 @@ export interface ObserverScope {
 /** The program in classic BPF. */
 export function observerFilter({ hasNetwork, watched }: ObserverScope): Buffer {
   const openRule = (flags: number): Rule => {
-    const onlyWrites: Rule = [argument(flags), [JUMP_IF_SET, constants.O_WRONLY | constants.O_RDWR, 1], ALLOW]
+    const onlyWrites: Rule = [argument(flags), [JUMP_IF_SET, WRITING_OPENS, 1], ALLOW]
     return [...(watched === 'all' ? [] : onlyWrites), ...unless(flags, JUMP_IF_SET, UNOBSERVED_OPENS)]
   }
   const files: Rules = {
@@ -51,7 +52,8 @@ export function observerFilter({ hasNetwork, watched }: ObserverScope): Buffer {
     open: openRule(1),
     openat2: unless(3, JUMP_IF_EQUAL, OBSERVER_CONSTANTS.own_how_bytes),
     ...each(['unlinkat', 'mkdirat', 'renameat2'], UNLESS_OWN),
-    ...each(['creat', 'truncate', 'ftruncate', 'rename', 'renameat', 'unlink', 'mkdir'], [NOTIFY])
+    ...each(['creat', 'truncate', 'ftruncate', 'rename', 'renameat', 'unlink', 'mkdir', 'rmdir'], [NOTIFY]),
+    ...each(['link', 'linkat', 'symlink', 'symlinkat'], [NOTIFY])
   }
   const all = Object.entries({
     ...(watched === 'none' ? {} : files),

@@ -1,5 +1,5 @@
 import { isWithin } from '../../../fs/entries.ts'
-import type { Intent } from '../../../protocol/commands.ts'
+import type { Grant, Intent } from '../../../protocol/commands.ts'
 import { listenersOn } from '../../shared/listeners.ts'
 import type { ObserverListener } from '../launcher.ts'
 import type { OpenView } from '../slot-view.ts'
@@ -12,15 +12,20 @@ const MAX_DISCARDED_MS = 60_000
 
 /** A command's way to ask the scheduler. A refusal comes as the command's cancellation. */
 export interface Permits {
-  /** Resolves with whether other commands have committed changes that this one must see before it goes on. */
-  readonly ask: (intent: Intent) => Promise<boolean>
-  readonly unlock: (path: string) => void
+  readonly ask: (intent: Intent) => Promise<Grant>
+  readonly unlock: (path: string, hasChanges: boolean) => void
 }
 
-/** Follows one run of a command, and holds its first connection and its locks until the scheduler permits them. */
+/** Follows one run of a command, and holds its first connection, locks and claims until the scheduler permits them. */
 export class Observation implements ObserverListener {
   /** the files that it has written or tried to, by absolute path */
   readonly files = new Map<string, ObservedFile>()
+  /** see `ObservedChanges` */
+  readonly claims = new Map<string, 'won' | 'lost'>()
+  /** the directories that it had found missing before it lost them, which in a shell it would have seen */
+  readonly missedDirectories = new Set<string>()
+  /** the read-only paths that it has tried to change */
+  readonly refusedWrites: string[] = []
   hasEnded = false
   /** it has tried to connect to something that it cannot reach without the network */
   wantedNetwork = false
@@ -35,6 +40,8 @@ export class Observation implements ObserverListener {
   readonly #permits: Permits
   readonly #mayRestart: boolean
   readonly #startedAt = performance.now()
+  /** the claims of the files that it had created before it connected */
+  readonly #lateClaims: Promise<void>[] = []
   #connection: { readonly kind: Intent['kind']; readonly permit: Promise<unknown> } | undefined
 
   /** @param mayRestart false for a run that follows a restart at a lock, and so has held it from its start */
@@ -57,6 +64,8 @@ export class Observation implements ObserverListener {
 
   /** Only the first connection is asked for, so no later one can move the command. */
   async connect(kind: 'loopback' | 'outside'): Promise<void> {
+    await Promise.all(this.#lateClaims)
+    if (this.needsNewView) return
     this.#connection ??= { kind, permit: this.#permits.ask({ kind }) }
     await this.#connection.permit
   }
@@ -69,23 +78,38 @@ export class Observation implements ObserverListener {
   onCall([id = '', kind, subject = '', ...details]: readonly string[]): void {
     if (this.needsNewView) return
     const path = subject.startsWith(this.#pathPrefix) ? subject.slice(this.#pathPrefix.length) : subject
-    const resume = (isFinal = false): void => this.#open.view.launcher.send(['resume', id, Number(isFinal)])
-    if (kind === 'unlock') this.#permits.unlock(path)
-    else if (kind === 'connect') void this.#onConnect(Buffer.from(subject, 'hex'), details).then(resume)
-    // A failed refresh means that the launcher or the job has ended, which the run reports.
-    else if (kind === 'lock')
-      void this.#lock(path).then(
-        () => resume(),
-        () => this.#restart() || resume()
-      )
-    else if (this.#open.watched !== 'none') {
-      this.wasInterrupted = true
-      if (performance.now() - this.#startedAt < MAX_DISCARDED_MS) this.#restart()
+    const resume = (answer: boolean | void): void => {
+      if (id !== '0' && !this.needsNewView) this.#open.view.launcher.send(['resume', id, Number(answer === true)])
+    }
+    switch (kind) {
+      case 'connect':
+        return void this.#onConnect(Buffer.from(subject, 'hex'), details).then(resume)
+      case 'lock':
+        return void this.#lock(path).then(resume)
+      case 'claim':
+        return void this.#claim(path, details[0] === '1').then(resume)
+      case 'outside':
+        return void this.#onOutsideWrite(subject, details[0] ?? '').then(resume)
+      case 'created':
+        return void this.#lateClaims.push(this.#claimLate(path))
+      case 'unlock':
+        return this.#permits.unlock(path, details[0] === '1')
+      default:
+        if (this.#open.watched === 'none') return
+        this.wasInterrupted = true
+        if (performance.now() - this.#startedAt < MAX_DISCARDED_MS) this.#restart()
     }
   }
 
   onReport(report: string): void {
-    for (const [path, file] of parseAccesses(report, this.#pathPrefix, this.#open.watched === 'all')) {
+    const { temporary, recorded } = this.#layout
+    const context = {
+      pathPrefix: this.#pathPrefix,
+      tracesReads: this.#open.watched === 'all',
+      isPinned: this.isPinned,
+      isScratch: (path: string) => isWithin(path, temporary) && !isWithin(path, recorded)
+    }
+    for (const [path, file] of parseAccesses(report, context)) {
       // After a checkpoint the command goes on with the files that it has written.
       const first = this.files.get(path) ?? file
       this.files.set(path, first.use === 'appended' && file.use !== 'unknown' ? { ...first, use: file.use } : first)
@@ -95,7 +119,7 @@ export class Observation implements ObserverListener {
   /** Resolves with whether further connections to this address need no question. */
   async #onConnect(address: Buffer, [pid, program = '', ...ownSockets]: readonly string[]): Promise<boolean> {
     const { network, caller, snapshot } = this.#layout
-    const destination = destinationOf(address, network || this.#open.kind === 'unsandboxed-copy')
+    const destination = destinationOf(address, network)
     const port = portOf(address) ?? 0
     const isElsewhere = destination === 'loopback' && (caller ?? snapshot) !== undefined
     const mayBeOwn = destination !== 'outside' && ownSockets.length > 0
@@ -114,19 +138,49 @@ export class Observation implements ObserverListener {
   }
 
   async #lock(path: string): Promise<void> {
-    // Each slot has its own caches, so their locks protect nothing that is shared.
+    // Commands share the real caches, and so the kernel's locks on them.
     if (isWithin(path, this.#layout.caches)) return
-    const isBehind = await this.#permits.ask({ kind: 'lock', path })
-    if (!isBehind || this.hasEnded) return
+    await this.#catchUp(await this.#permits.ask({ kind: 'lock', path }))
+  }
+
+  /** Resolves with whether another command has created the directory. */
+  async #claim(path: string, wasLookedUp: boolean): Promise<boolean> {
+    const grant = await this.#permits.ask({ kind: 'claim', path })
+    const isTaken = grant.isTaken === true
+    this.claims.set(path, isTaken ? 'lost' : 'won')
+    if (isTaken && wasLookedUp) this.missedDirectories.add(path)
+    if (isTaken) return true
+    this.missedDirectories.delete(path)
+    await this.#catchUp(grant)
+    return false
+  }
+
+  /** If an earlier holder of the name has committed, the command may have created a file that exists. */
+  async #claimLate(path: string): Promise<void> {
+    const { isBehind } = await this.#permits.ask({ kind: 'lock', path })
+    if (isBehind === true && this.#mayRestart) this.#restart()
+  }
+
+  async #onOutsideWrite(path: string, call: string): Promise<void> {
+    const { temporary, caches, writableMounts = new Map<string, string>() } = this.#layout
+    const isWritable = this.#open.kind === 'unsandboxed-copy' || isWithin(path, [...temporary, ...caches])
+    // A second run would append a second time.
+    if (isWritable && call.startsWith('append')) await this.connect('outside')
+    // A program that cannot open a file for updating may do with reading it.
+    if (!isWritable && call !== 'update' && !isWithin(path, [...writableMounts.values()])) this.refusedWrites.push(path)
+  }
+
+  async #catchUp({ isBehind }: Grant): Promise<void> {
+    if (isBehind !== true || this.hasEnded) return
     const { view } = this.#open
-    if (view.refresh !== undefined) await view.refresh()
+    // A failed refresh means that the launcher or the job has ended, which the run reports.
+    if (view.refresh !== undefined) await view.refresh().catch(() => this.#restart())
     else if (this.#mayRestart) this.#restart()
   }
 
-  #restart(): boolean {
-    if (this.hasEnded || this.isPinned) return false
+  #restart(): void {
+    if (this.hasEnded || this.isPinned) return
     this.needsNewView = true
     this.#open.view.launcher.send(['signal', 'KILL'])
-    return true
   }
 }

@@ -4,7 +4,10 @@
 #
 #   q ID connect ADDRESS PID PROGRAM SOCKETS...   a call waits until the worker sends its ID back
 #   q ID lock PATH                                likewise
-#   q 0 unlock PATH                               the command has released a lock under which it changed nothing
+#   q ID claim PATH WAS_LOOKED_UP                 likewise, for a new directory; the answer says whether it is taken
+#   q ID outside PATH CALL                        likewise, for a change to a file whose changes are not recorded
+#   q 0 created PATH                              before a connection: the command has created this file exclusively
+#   q 0 unlock PATH HAS_CHANGES                   the command has released a lock, or removed a name that it held
 #   q 0 interrupted                               a signal has interrupted a call; see `run`
 #   a                                             for the launcher: the command has made its first observed call
 #   u ...                                         what the command did to each file that it wrote; see file-accesses.ts
@@ -19,7 +22,8 @@ my ($RECEIVE, $SEND, $SET_FLAGS, $CONTINUE, $SYNC_WAKE_UP) = (0xc0502100, 0xc018
 my ($O_WRONLY, $O_RDWR, $O_CREAT, $O_NOCTTY, $O_TRUNC, $O_APPEND) = (1, 2, 0x40, 0x100, 0x200, 0x400);
 my ($O_EXCL, $O_NONBLOCK, $O_CLOEXEC, $O_PATH) = (0x80, 0x800, 0x80000, 0x200000);
 my ($AT_FDCWD, $AT_SYMLINK_NOFOLLOW, $AT_REMOVEDIR) = (-100, 0x100, 0x200);
-my ($RESOLVE_CACHED, $RENAME_EXCHANGE, $STATX_BASIC_STATS, $IN_ACCESS_ONCE) = (0x20, 2, 0x7ff, 0x80000001);
+my ($RESOLVE_CACHED, $STATX_BASIC_STATS, $IN_ACCESS_ONCE) = (0x20, 0x7ff, 0x80000001);
+my ($RENAME_NOREPLACE, $RENAME_EXCHANGE) = (1, 2);
 my ($S_IFMT, $S_IFREG, $S_IFDIR, $S_IFLNK) = (0xf000, 0x8000, 0x4000, 0xa000);
 my ($F_GETLK, $F_WRLCK, $F_UNLCK, $LOCK_SH_NB, $LOCK_UN) = (5, 1, 2, 5, 8);
 my ($AF_UNIX, $AF_INET, $AF_INET6, $EAGAIN, $EXDEV) = (1, 2, 10, 11, 18);
@@ -32,17 +36,25 @@ my $LOCK_POLL_SECONDS = 0.05;
 my $MIN_LOCK_SECONDS = 0.25;
 my $INSTALLED = qr{^/(?:usr|lib\w*|etc|proc|sys|dev)/};
 my $MODULE = qr{/(?:site-packages|__pycache__)/};
+my $BYTECODE = qr{/__pycache__(?:/|\z)};
 
 my ($listener, $launcher, $launcher_pid, $recorded, $watched, %constant);
 # The state of the current command.
 my (%files, %unrecorded, %locks, %waiting, %permitted, %own_sockets, %watches, $inotify, $is_active);
+# Its exclusive creations: the names that it holds, each with the count of its changes then; those that it is removing;
+# the files that it has not asked for yet; the directories that stand in for other commands'; and what it has removed.
+my (%held_names, %vacating, %unclaimed, %stand_ins, %removed, %reported);
+my ($changes, $has_connected) = (0, 0);
+# The notification that is being handled.
+my $current_id;
 
 sub tell_worker($letter, @fields) {
   main::write_all($launcher, pack 'a N/a*', $letter, join "\0", @fields);
 }
 
-sub resume($id) {
-  my $response = pack 'Q q l L', $id, 0, 0, $CONTINUE;
+# A call that is done already returns 0 without being made.
+sub resume($id, $is_done = 0) {
+  my $response = pack 'Q q l L', $id, 0, 0, $is_done ? 0 : $CONTINUE;
   # It fails if the process has been killed meanwhile.
   ioctl $listener, $SEND, $response;
 }
@@ -122,12 +134,17 @@ sub size_before_append($path, $size) {
   (stat $file)[7];
 }
 
+sub adopt_umask($pid) {
+  my ($mask) = main::slurp("/proc/$pid/status") =~ /^Umask:\s*(\d+)/m or return 0;
+  umask oct $mask;
+  1;
+}
+
 # Creates a file as the waiting call is about to, so that it can be watched.
 sub create_for($path, $pid, $flags, $mode) {
   my $parent_mode = (stat $path =~ s{[^/]*\z}{}r)[2] // 0;
   return if ($flags & ($O_CREAT | $O_EXCL)) != $O_CREAT || !($mode & $parent_mode & 0200);
-  my ($mask) = main::slurp("/proc/$pid/status") =~ /^Umask:\s*(\d+)/m or return;
-  umask oct $mask;
+  adopt_umask($pid) or return;
   sysopen my $file, $path, $O_WRONLY | $O_CREAT | $constant{own_open}, $mode & 07777;
 }
 
@@ -151,23 +168,42 @@ sub watch_reads($path) {
   }
 }
 
-# Records a `FileCall` of file-accesses.ts, or a `mkdir`. Returns the real path and its type, if that is recorded.
+# Outside the recorded directories, a change either fails or takes effect at once. Either is for the worker to judge.
+sub report_outside($call, $path, $type) {
+  return if $path =~ m{^/(?:proc|dev|sys)/} || $path =~ $BYTECODE || $reported{"$call $path"}++;
+  return if $type ? $call eq 'mkdir' || !grep({ $type == $_ } $S_IFREG, $S_IFDIR) : $call =~ /^(?:remove|move)/;
+  my $id = $call =~ /^append/ ? $current_id : 0;
+  $waiting{$id} = sub ($) { 0 } if $id;
+  tell_worker('q', $id, 'outside', $path, $call);
+}
+
+# Records a `FileCall` of file-accesses.ts, a `remove` or a `mkdir`. If the path is recorded, returns its real path, its
+# type, and whether the command has looked it up before.
 sub note($call, $given, $follows, @opening) {
   return if $given eq '' || $call eq 'read' && ($unrecorded{$given} || $given =~ $MODULE);
   my ($path, $was_checked, $type, $size, $modified) = locate($given, $follows) or return;
   if ($path !~ $recorded) {
     $unrecorded{$given} = 1 if $given !~ m{^/proc/} && keys %unrecorded < $MAX_FILES;
+    report_outside($call, $path, $type) if $call ne 'read';
     return;
   }
+  if ($call eq 'remove' || $call eq 'move') {
+    $vacating{$path} = $changes > $held_names{$path} ? 1 : 0 if defined $held_names{$path};
+    $removed{$path} = 1 if $type && !defined $held_names{$path};
+    $call = 'replace' if $call eq 'remove';
+  }
   my $appends = $call =~ /^append/;
-  my $needs_no_lock = $call eq 'read' || $appends || $locks{$path} || $path =~ $MODULE;
+  my $needs_no_lock = $call eq 'read' || $appends || $locks{$path} || defined $held_names{$path} || $path =~ $MODULE;
   my @guards = $needs_no_lock ? () : grep { is_held($_) } values %locks;
   $_->{has_changes} = 1 for @guards;
-  return ($path, $type) if $call eq 'mkdir' || !$files{$path} && keys %files >= $MAX_FILES;
+  $changes++ if !$needs_no_lock;
+  return ($path, $type, $was_checked) if $call eq 'mkdir' || !$files{$path} && keys %files >= $MAX_FILES;
   my $file = $files{$path} //= {
-    calls      => [],
-    is_guarded => 0,
-    before     => join(' ', $was_checked || ($call eq 'read' ? 0 : has_forgotten_lookups($path)), $size, $modified),
+    calls        => [],
+    is_guarded   => 0,
+    is_exclusive => 0,
+    is_unlinked  => 0,
+    before       => join(' ', $was_checked || ($call eq 'read' ? 0 : has_forgotten_lookups($path)), $size, $modified),
   };
   my $is_new = add_call($file, $call);
   $file->{is_guarded} = 1 if $is_new && @guards;
@@ -183,9 +219,79 @@ sub program($pid) {
   main::slurp("/proc/$pid/comm") =~ s/\n//r;
 }
 
+# No other command competes for a name that this one has freed itself.
+sub was_removed($path) {
+  $path =~ s{/[^/]*\z}{} until $path eq '' || $removed{$path};
+  $path ne '';
+}
+
+# The creation of a file that fails if the name exists. Until a command connects, it can simply run again if another has
+# created the file too, so it does not wait. After that it takes the name like a lock.
+sub claim_file($path = undef, $type = 0, @) {
+  return if !defined $path || $type || !$files{$path} || $path =~ $BYTECODE || was_removed($path);
+  $files{$path}{is_exclusive} = 1;
+  if (!$has_connected) {
+    $unclaimed{$path} = $changes;
+    return;
+  }
+  $waiting{$current_id} = sub ($) {
+    if (lstat $path) {
+      delete $files{$path};
+      tell_worker('q', 0, 'unlock', $path, 0);
+    } else {
+      hold_name($path, $changes);
+    }
+    0;
+  };
+  tell_worker('q', $current_id, 'lock', $path);
+}
+
+sub hold_name($path, $changes_before) {
+  $held_names{$path} = $changes_before;
+  delete $vacating{$path};
+}
+
+sub claim_created_files() {
+  $has_connected = 1;
+  for my $path (grep { lstat } sort keys %unclaimed) {
+    hold_name($path, $unclaimed{$path});
+    tell_worker('q', 0, 'created', $path);
+  }
+  %unclaimed = ();
+}
+
+# If another command has the name, an empty directory stands in for it. The call then fails as it would in a shell, and
+# `mkdir -p` goes on. A command that tries again asks again, and the stand-in becomes its own once the name is free.
+sub on_mkdir($pid, $given, $mode) {
+  my ($path, $type, $was_checked) = note('mkdir', $given, 0) or return;
+  return if $type && !$stand_ins{$path} || $path =~ $BYTECODE || was_removed($path);
+  $waiting{$current_id} = sub ($is_taken) {
+    if (!$is_taken) {
+      hold_name($path, $changes);
+      return delete $stand_ins{$path};
+    }
+    adopt_umask($pid);
+    $stand_ins{$path} = 1 if syscall($constant{mkdirat}, main::own_cwd(), "$path", $mode) == 0;
+    0;
+  };
+  tell_worker('q', $current_id, 'claim', $path, $type ? 0 : $was_checked);
+}
+
+# The name no longer leads to the file that it did.
+sub mark_unlinked($path = undef, @) {
+  $files{$path}{is_unlinked} = 1 if defined $path && $files{$path};
+}
+
+sub on_remove($given) { mark_unlinked(note('remove', $given, 0)) }
+sub on_link($given) { claim_file(note('write', $given, 0)) }
+
 sub on_open($pid, $path, $flags = undef, $mode = undef) {
   # flock(1) opens its file in this way, and does not read it.
   return if !defined $flags || ($flags & ($O_WRONLY | $O_RDWR | $O_CREAT | $O_TRUNC)) == $O_CREAT && $flags & $O_NOCTTY;
+  if (($flags & ($O_CREAT | $O_EXCL)) == ($O_CREAT | $O_EXCL)) {
+    claim_file(note($flags & $O_RDWR ? 'update' : 'write', $path, 0));
+    return;
+  }
   # touch(1) writes nothing, which is an empty append. tar opens its files with the same flags.
   my $appends =
     !($flags & ($O_EXCL | $O_TRUNC)) && ($flags & $O_APPEND || $flags & $O_WRONLY && program($pid) eq 'touch');
@@ -227,9 +333,12 @@ sub move_tree($from, $to) {
 }
 
 sub on_rename($from, $to, $flags) {
-  note('replace', $to, 0) if !($flags & $RENAME_EXCHANGE);
+  my @target = $flags & $RENAME_EXCHANGE ? () : note('replace', $to, 0);
+  mark_unlinked(@target);
+  claim_file(@target) if $flags & $RENAME_NOREPLACE;
   for my $given ($from, $flags & $RENAME_EXCHANGE ? $to : ()) {
     my ($path, $type) = note('move', $given, 0);
+    mark_unlinked($path);
     next if !$type || $type != $S_IFDIR;
     my $beside = $path =~ s{[^/]*\z}{.nightshift-renamed}r;
     own_rename($beside, $path) if move_tree($path, $beside);
@@ -272,6 +381,7 @@ sub on_lock($id, $pid, $fd, @) {
   $waiting{$id} = sub ($) {
     my $is_open = sysopen my $file, $descriptor, $constant{own_open};
     $locks{$path} //= { file => $is_open && $file, since => now(), taker => $taker, has_changes => $watched eq 'none' };
+    0;
   };
   tell_worker('q', $id, 'lock', $path);
 }
@@ -282,7 +392,12 @@ sub release_locks {
     my $lock = $locks{$path};
     next if $lock->{has_changes} || $now - $lock->{since} < $MIN_LOCK_SECONDS || may_yet_take($lock) || is_held($lock);
     delete $locks{$path};
-    tell_worker('q', 0, 'unlock', $path);
+    tell_worker('q', 0, 'unlock', $path, 0);
+  }
+  for my $path (grep { !lstat } keys %vacating) {
+    my $has_changes = delete $vacating{$path};
+    delete $held_names{$path} if !$has_changes;
+    tell_worker('q', 0, 'unlock', $path, $has_changes);
   }
 }
 
@@ -313,7 +428,11 @@ sub on_connect($id, $pid, $address) {
     return if $own_sockets{$name} || $name !~ /^\0/ && !-S $name;
   }
   return if length $address && !grep { $family == $_ } $AF_UNIX, $AF_INET, $AF_INET6;
-  $waiting{$id} = sub ($is_final) { $permitted{$address} = $is_final };
+  claim_created_files();
+  $waiting{$id} = sub ($is_final) {
+    $permitted{$address} = $is_final;
+    0;
+  };
   my @inodes = map { /^socket:\[(\d+)/ } keys %own_sockets;
   tell_worker('q', $id, 'connect', unpack('H*', $address), $pid, program($pid), @inodes);
 }
@@ -350,10 +469,15 @@ my %handlers = (
     on_renameat($id, $pid, $from_at, $from, $to_at, $to, 0);
   },
   renameat2 => \&on_renameat,
-  unlink    => sub ($, $pid, $path, @) { note('replace', path_at($pid, $AT_FDCWD, $path), 0) },
-  unlinkat  => sub ($, $pid, $at, $path, @) { note('replace', path_at($pid, $at, $path), 0) },
-  mkdir     => sub ($, $pid, $path, @) { note('mkdir', path_at($pid, $AT_FDCWD, $path), 0) if %locks },
-  mkdirat   => sub ($, $pid, $at, $path, @) { note('mkdir', path_at($pid, $at, $path), 0) if %locks },
+  unlink    => sub ($, $pid, $path, @) { on_remove(path_at($pid, $AT_FDCWD, $path)) },
+  rmdir     => sub ($, $pid, $path, @) { on_remove(path_at($pid, $AT_FDCWD, $path)) },
+  unlinkat  => sub ($, $pid, $at, $path, @) { on_remove(path_at($pid, $at, $path)) },
+  mkdir     => sub ($, $pid, $path, $mode, @) { on_mkdir($pid, path_at($pid, $AT_FDCWD, $path), $mode) },
+  mkdirat   => sub ($, $pid, $at, $path, $mode, @) { on_mkdir($pid, path_at($pid, $at, $path), $mode) },
+  link      => sub ($, $pid, $, $path, @) { on_link(path_at($pid, $AT_FDCWD, $path)) },
+  linkat    => sub ($, $pid, $, $, $at, $path, @) { on_link(path_at($pid, $at, $path)) },
+  symlink   => sub ($, $pid, $, $path, @) { on_link(path_at($pid, $AT_FDCWD, $path)) },
+  symlinkat => sub ($, $pid, $, $at, $path, @) { on_link(path_at($pid, $at, $path)) },
   bind      => sub ($, $pid, $fd, $address, $size, @) { on_bind($pid, $fd, address_at($pid, $address, $size)) },
   connect   => sub ($id, $pid, $, $address, $size, @) { on_connect($id, $pid, address_at($pid, $address, $size)) },
   sendto    => sub ($id, $pid, $, $, $, $, $to, $size) { on_connect($id, $pid, address_at($pid, $to, $size)) },
@@ -376,20 +500,20 @@ sub report {
   my @written = grep { "@{ $files{$_}{calls} }" ne 'read' } keys %files;
   my @fields = map {
     my $file = $files{$_};
-    ($_, join ' ', join(',', @{ $file->{calls} }), @$file{qw(is_guarded before)}, $file->{append} // ());
+    ($_, join ' ', join(',', @{ $file->{calls} }), @$file{qw(is_guarded is_exclusive is_unlinked before)},
+      $file->{append} // ());
   } @written;
   tell_worker('u', @fields);
 }
 
-# The launcher sends the id of a call that may go on, and whether that holds for later ones too. The id 0 asks for a
-# report on the running command. Returns false once it has exited.
+# The launcher sends the id of a call that may go on, and the worker's answer. What waits for that returns whether it has
+# done the call's work. The id 0 asks for a report on the running command. Returns false once the launcher has exited.
 sub serve_launcher {
   sysread($launcher, my $bytes, 9) or return 0;
-  my ($id, $is_final) = unpack 'Q C', $bytes;
+  my ($id, $answer) = unpack 'Q C', $bytes;
   report() if !$id;
   my $on_permit = delete $waiting{$id} or return 1;
-  $on_permit->($is_final);
-  resume($id);
+  resume($id, scalar $on_permit->($answer));
   1;
 }
 
@@ -400,7 +524,7 @@ sub run($handles, $constants, $is_killable, $scope, @directories) {
   ($listener, $launcher, $launcher_pid) = @$handles;
   $watched = $scope;
   %constant = %$constants;
-  my $alternatives = join '|', map { quotemeta } @directories;
+  my $alternatives = join '|', map { quotemeta } sort { length $b <=> length $a } @directories;
   $recorded = qr{^($alternatives)/};
   my %by_number = map { $constant{$_} => $handlers{$_} } grep { $constant{$_} } keys %handlers;
   # From Linux 6.6 on, the two processes can then take turns on one CPU.
@@ -409,8 +533,9 @@ sub run($handles, $constants, $is_killable, $scope, @directories) {
   vec($wanted, fileno $_, 1) = 1 for $listener, $launcher;
   my ($polled_at, $next_id) = (0);
   while (1) {
-    my $count = select my $ready = $wanted, undef, undef, %locks ? $LOCK_POLL_SECONDS : undef;
-    if (%locks && ($count == 0 || time != $polled_at)) {
+    my $is_polling = %locks || %vacating;
+    my $count = select my $ready = $wanted, undef, undef, $is_polling ? $LOCK_POLL_SECONDS : undef;
+    if ($is_polling && ($count == 0 || time != $polled_at)) {
       release_locks();
       $polled_at = time;
     }
@@ -422,14 +547,15 @@ sub run($handles, $constants, $is_killable, $scope, @directories) {
     my $is_own = $pid == $launcher_pid;
     tell_worker('a') if !$is_own && !$is_active++;
     tell_worker('q', 0, 'interrupted') if $id != ($next_id // $id);
-    $next_id = $id + 1;
+    ($current_id, $next_id) = ($id, $id + 1);
     $by_number{$number}->($id, $pid, @arguments) if !$is_own;
     # Before Linux 5.19, a call can also be interrupted after it was received.
     $waiting{$id} or resume($id) or $is_killable or tell_worker('q', 0, 'interrupted');
     next if !$is_own || $number != $constant{bind};
     report();
     %$_ = () for \(%files, %unrecorded, %locks, %waiting, %permitted, %own_sockets, %watches);
-    $is_active = 0;
+    %$_ = () for \(%held_names, %vacating, %unclaimed, %stand_ins, %removed, %reported);
+    ($is_active, $changes, $has_connected) = (0, 0, 0);
   }
 }
 

@@ -64,7 +64,6 @@ export class PersistentProcess {
       memory: this.#claim,
       pool,
       timeoutMs: () => Infinity,
-      backgroundMs: 0,
       isIdle: () => this.#current === undefined,
       onOutput: (stream, bytes) => this.#current?.limits.onOutput(stream, bytes),
       onFrames: bytes => {

@@ -74,7 +74,7 @@ export class SharedView {
   /** Call before the client can commit these changes. A command without the network can simply start again. */
   retainVersions(changes: readonly PathChange[]): void {
     const { network, persistent, cwd } = this.#spec
-    if (network === true && persistent === undefined)
+    if (network !== false && persistent === undefined)
       this.#server?.retain(changes.map(({ path }) => resolve(cwd, path)))
   }
 
@@ -124,7 +124,7 @@ export class SharedView {
   }
 }
 
-/** A call has no sandbox on the caller's machine, so elsewhere none of its writes may be dropped in silence. */
+/** What is written at once on the caller's machine must be recorded on another one. */
 function viewDirectories(spec: CommandJobSpec, dataDir: string): JobDirectories {
   const { cwd, recorded, temporary, caches, hidden } = jobDirectories(spec, spec.env, [dataDir, cacheDirectory()])
   const isPersistent = spec.persistent !== undefined
@@ -134,7 +134,7 @@ function viewDirectories(spec: CommandJobSpec, dataDir: string): JobDirectories 
     cwd,
     hidden,
     recorded: isPersistent ? outermost([...recorded, ...caches]) : recorded,
-    temporary: outermost([...temporary, ...(hasOverlay ? [SHARED_MEMORY] : [])]),
-    caches: isPersistent ? [] : caches
+    temporary: outermost([...temporary, ...(isPersistent ? [] : caches), ...(hasOverlay ? [SHARED_MEMORY] : [])]),
+    caches: []
   }
 }

@@ -1,0 +1,5 @@
+import { TEST_SEED } from '../../support/full.ts'
+import { seededCases } from './seeded-effects.ts'
+import { testAgainstParallel } from './seeded-suite.ts'
+
+testAgainstParallel(seededCases(TEST_SEED + 1, 60), ['one machine'])
