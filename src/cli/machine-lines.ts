@@ -22,7 +22,7 @@ export function workerLine(status: (WorkerStatus & Pick<ServedWorkerStatus, 'fai
 
 /** For a machine that has just joined. */
 export const SHARING_LINE =
-  "  while it runs the first machine's commands it can read that machine's files, except well-known credentials"
+  "  while it runs the first machine's commands it can read their project and programs, except well-known credentials"
 
 /** The join command for another machine. The echo builtin keeps the code out of process listings. */
 export function nextMachineLines({ code, endsAt }: { code: string; endsAt: number }): readonly string[] {
@@ -31,8 +31,7 @@ export function nextMachineLines({ code, endsAt }: { code: string; endsAt: numbe
     `  echo ${code} | nightshift join -`,
     `  (for ${formatDuration(endsAt - Date.now())}, on as many machines as you like; ` +
       '"nightshift join --new" prints another)',
-    '  While it runs your commands it can read your files, except well-known credentials; ' +
-      '"map --share project" narrows that.'
+    '  While it runs your commands it can read their project and programs, except well-known credentials.'
   ]
 }
 

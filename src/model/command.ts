@@ -48,7 +48,7 @@ export const CommandJobSpecSchema = Type.Object(
     /** its inode number as the caller sees it; a coordinator that sees another directory there refuses the job */
     cwdInode: Type.Optional(Type.String({ pattern: '^[0-9]{1,20}$' })),
     env: Type.Record(Type.String(), Text),
-    /** variables that go to other machines even if they describe this one, such as PATH */
+    /** variables that go to other machines even if they hold secrets, or describe this one as PATH does */
     forwardEnv: Type.Optional(Type.Array(Text)),
     /** the interpreter that other machines must match, and modules that the job imports. Default: from the commands */
     python: Type.Optional(Type.Object({ executable: AbsolutePath, modules: Type.Optional(Type.Array(Text)) }, closed)),
@@ -56,7 +56,7 @@ export const CommandJobSpecSchema = Type.Object(
     umask: Type.Optional(Type.Integer({ minimum: 0, maximum: 0o777 })),
     /** existing directories outside `cwd` whose changes are recorded too */
     writable: Type.Optional(Type.Array(AbsolutePath, { maxItems: LIMITS.writableDirectories })),
-    /** default: true */
+    /** Commands have it unless this is false. If it is true they are expected to connect, so reads are traced at once */
     network: Type.Optional(Type.Boolean()),
     /** no sandbox, no change set, and no rerun after a machine is lost */
     inPlace: Type.Optional(Type.Boolean()),
@@ -124,11 +124,10 @@ export const SHARING_MODES = ['all', 'project', 'snapshot'] as const
 
 /**
  * What other machines may read. It is a variable of the job, so that it works for every client.
- * A misspelt value shares the least.
+ * A misspelt value counts as the default.
  */
 export function sharingOf(env: CommandJobSpec['env']): (typeof SHARING_MODES)[number] {
-  const wanted = env['NIGHTSHIFT_SHARE'] || 'all'
-  return SHARING_MODES.find(mode => mode === wanted) ?? 'snapshot'
+  return SHARING_MODES.find(mode => mode === env['NIGHTSHIFT_SHARE']) ?? 'project'
 }
 
 export const LOCALHOST_MODES = ['caller', 'worker'] as const

@@ -2,6 +2,7 @@ import type { CommandSpec, CommandEvent, CommandJobSpec, CommandResult, RunningO
 import { errorMessage } from '../model/errors.ts'
 import type { LossCause } from '../model/lost-time.ts'
 import type { PackageIndexes, PythonInstallation, PythonPackage, PythonPin } from '../model/python-env.ts'
+import type { Variables } from '../model/task.ts'
 import type { FileQuery } from './caller-files.ts'
 
 // Messages of command jobs. Only nodes of one owner exchange them, and they trust each other. Any change raises
@@ -66,6 +67,8 @@ export interface JobOrigin {
   readonly cwdInode: string
   readonly dataDir: string
   readonly blobDir: string
+  /** In a job with secrets: a file that only the caller can read. The worker that echoes it gets them */
+  readonly proofFile?: string | undefined
 }
 
 /** See `ViewLayout`. */
@@ -235,6 +238,8 @@ export type CoordinatorJobMessage =
   /** with `keepsResults`, the worker keeps those that the client has not acknowledged, until the next `close` */
   | { readonly type: 'close'; readonly keepsResults?: boolean }
   | { readonly type: 'output-wanted' }
+  /** for the caller's machine: the values of the placeholders in the spec */
+  | { readonly type: 'secrets'; readonly env: Variables }
   | { readonly type: 'checkpoint-received'; readonly blob: string }
   | SchedulingMessage
   | FileAnswer
@@ -245,18 +250,21 @@ export type WorkerJobMessage =
   | { readonly type: 'orphaned' }
   /** earlier messages belong to an earlier `open` */
   | { readonly type: 'opened'; readonly nonce: string }
-  /** It needs a snapshot or a nonce. After `ready`, it has given up the view and its commands */
-  | { readonly type: 'remote'; readonly whyNoView?: string | undefined }
+  /** it was offered no view, and needs a snapshot or a nonce */
+  | { readonly type: 'remote' }
   /** `gpus`: how many the job may use there */
   | {
       readonly type: 'ready'
       readonly isLocal: boolean
+      /** see `JobOrigin` */
+      readonly proof?: string | undefined
       readonly gpus?: number
       readonly hasView?: boolean
       /** with the view: see `readCpuLevel` */
       readonly cpuLevel?: string | undefined
       readonly holdings?: Holdings | undefined
     }
+  /** after `ready`: it has given up the view and its commands */
   | { readonly type: 'refused'; readonly reason: string }
   | { readonly type: 'released'; readonly slot: number }
   /** answered with `permit` or `cancel`, and sent again after a disconnection. `run` identifies the attempt */

@@ -3,7 +3,7 @@ import { randomBytes } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { chmod, mkdir, readFile, rm, symlink, truncate, writeFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
-import { afterAll, beforeAll, expect, it, vi } from 'vitest'
+import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import type { CommandJobSpec, CommandResult } from '../../src/model/command.ts'
 import { newJobId } from '../../src/model/task.ts'
 import { type Cluster, ROUTES, shell, startCluster, text } from './cluster.ts'
@@ -149,7 +149,7 @@ it("answers as the caller's machine does about permissions, devices, inodes and 
   })
   const { results } = await cluster.run({ cwd, inPlace: true, placement: 'local' }, shell(...lines))
   expect(results.map(outcomeOf)).not.toContain('')
-  expect(await onDesktop({ cwd }, ...lines)).toEqual(results.map(outcomeOf))
+  expect(await onDesktop({ cwd, env: { NIGHTSHIFT_SHARE: 'all' } }, ...lines)).toEqual(results.map(outcomeOf))
 })
 
 it('moves a line whose pipeline has met an illegal instruction, without using a try', async () => {
@@ -175,15 +175,11 @@ it('sends a snapshot the files that were edited during the job', async () => {
   expect((await job.done).results.map(outcomeOf)).toEqual(['old', 'new'])
 })
 
-it('moves a command that opens a FIFO, and one that leaves a narrow scope', async () => {
+it('moves a command that opens a FIFO, and one that leaves the project', async () => {
   const [cwd, other] = [await projectWith({ own: 'own' }), await projectWith({ data: 'data' })]
   execFileSync('mkfifo', [join(cwd, 'fifo')])
   const lines = ['cat own', `cat ${other}/data`, 'cat fifo']
-  expect(await onDesktop({ cwd, env: { NIGHTSHIFT_SHARE: 'project' } }, ...lines)).toEqual([
-    'own',
-    'NEEDS_CALLER',
-    'NEEDS_CALLER'
-  ])
+  expect(await onDesktop({ cwd }, ...lines)).toEqual(['own', 'NEEDS_CALLER', 'NEEDS_CALLER'])
 })
 
 it('keeps the view when a command renames a directory', async () => {
@@ -208,14 +204,46 @@ it('fetches only the part of a large file that is read', async () => {
   expect(cachedMiB() - before).toBeLessThan(8)
 })
 
-it('falls back to the snapshot, and says so, for a program that only the other machine has', async () => {
-  const done = await cluster.run({ placement: 'remote' }, shell('desktop-tool | cat'))
-  expect(done.results).toMatchObject([{ usedSnapshot: true, exitCode: 0 }])
-  expect(done.results.map(outcomeOf)).toEqual(['own\n'])
-  expect(noticesOf(done)).toEqual([expect.stringMatching(/^desktop .*snapshot.*desktop-tool/)])
-
-  const { results } = await cluster.run({ placement: 'remote' }, shell('no-such-tool'))
+it('runs a program that only the other machine has only with a snapshot', async () => {
+  const { results } = await cluster.run({ placement: 'remote' }, shell('desktop-tool'))
   expect(results).toMatchObject([{ usedView: true, exitCode: 127 }])
+  expect(await onDesktop({ env: { NIGHTSHIFT_SHARE: 'snapshot' } }, 'desktop-tool')).toEqual(['own\n'])
+})
+
+describe('an exported secret', () => {
+  const env = { API_TOKEN: randomBytes(8).toString('hex'), DATABASE: 'postgres://me:word@example.org', SCALE: '3' }
+  const files = {
+    present: '[ -n "$API_TOKEN" ] && echo -n set$SCALE',
+    hashed: 'echo $API_TOKEN | cksum',
+    printed: 'env | grep -i ^data',
+    written: 'env >saved'
+  }
+
+  it('is there for a test of its presence, and fails every use', async () => {
+    const lines = Object.keys(files).map(name => `sh ${name}`)
+    const outcomes = await onDesktop({ cwd: await projectWith(files), env }, ...lines)
+    expect(outcomes).toEqual(['set3', 'NEEDS_CALLER', 'NEEDS_CALLER', 'NEEDS_CALLER'])
+  })
+
+  it('is sent if the command line or the job names it', async () => {
+    const cwd = await projectWith({ print: 'echo -n $API_TOKEN' })
+    expect(await onDesktop({ cwd, env }, 'echo -n $API_TOKEN')).toEqual([env.API_TOKEN])
+    expect(await onDesktop({ cwd, env, forwardEnv: ['API_TOKEN'] }, 'sh print')).toEqual([env.API_TOKEN])
+    expect(await onDesktop({ cwd, env: { ...env, NIGHTSHIFT_ENV: 'A,API_TOKEN' } }, 'sh print')).toEqual([
+      env.API_TOKEN
+    ])
+  })
+
+  it("moves a command that uses it to the caller's machine, and names the option", async () => {
+    const job = await cluster.start({ cwd: await projectWith({ print: 'echo -n $API_TOKEN' }), env }, [], {
+      close: false
+    })
+    await until(() => job.events.some(event => event.type === 'status' && event.slots === 4))
+    await job.add(shell(...Array<string>(4).fill('sh print')))
+    const done = await job.done
+    expect(done.results.map(outcomeOf)).toEqual(Array(4).fill(env.API_TOKEN))
+    expect(noticesOf(done)).toEqual([expect.stringContaining('--env API_TOKEN')])
+  })
 })
 
 it('lets a read wait through a restart of the coordinator, and kills a command that waits', async () => {

@@ -49,9 +49,10 @@ describe.each(['local', 'remote'] as const)('placement %s', placement => {
     await writeFile(join(cwd, 'in'), '0123456789')
     const env = { SECRET: secret, 'BASH_FUNC_f%%': '() { echo ${#SECRET} $PARALLEL_SEQ $1; cat; }' }
     const stdin = [{ data: btoa('head') }, { path: 'in', offset: 2, size: 3 }]
-    const { results } = await cluster.run({ cwd, env, placement, slotToken: 'SLOT', parallel: 1 }, [
-      { seq: 7, argv: ['bash', '-c', 'f SLOT'], stdin }
-    ])
+    const { results } = await cluster.run(
+      { cwd, env, forwardEnv: ['SECRET'], placement, slotToken: 'SLOT', parallel: 1 },
+      [{ seq: 7, argv: ['bash', '-c', 'f SLOT'], stdin }]
+    )
     expect(text(results[0]?.stdout)).toBe('36 7 1\nhead234')
     expect(spawnSync('grep', ['-rlF', secret, cluster.root]).stdout.toString()).toBe('')
   })
@@ -62,7 +63,7 @@ describe.each(['local', 'remote'] as const)('placement %s', placement => {
     await symlink(scratch, join(cwd, 'results'))
     const { dataDir } = placement === 'local' ? cluster.coordinator : cluster.desktop
     const commands = shell('touch results/r', `touch ${readOnly}/x`, `ls ${dataDir}; readlink /proc/self/ns/net`)
-    const { results } = await cluster.run({ cwd, placement }, commands, { snapshot: ['results'] })
+    const { results } = await cluster.run({ cwd, placement, network: false }, commands, { snapshot: ['results'] })
     expect(results[0]?.changes).toMatchObject([{ kind: 'file', path: join(scratch, 'r') }])
     expect(results[1]).toMatchObject({ exitCode: 1, notes: [expect.stringContaining('--write')] })
     expect(text(results[2]?.stdout)).toMatch(/^net:\S+\n$/)
@@ -86,7 +87,10 @@ describe.each(['local', 'remote'] as const)('placement %s', placement => {
 })
 
 it('retries from the original files, and lists the failure with its machine', async () => {
-  const { id, results } = await cluster.run(LOCAL, shell('echo oops >&2; [ -e f ] || { touch f; false; }', 'true'))
+  const { id, results } = await cluster.run(
+    { ...LOCAL, tries: 2 },
+    shell('echo oops >&2; [ -e f ] || { touch f; false; }', 'true')
+  )
   expect(results[0]).toMatchObject({ exitCode: 1, attempts: 2, machine: 'laptop' })
   const [listed] = (await cluster.api.call('GET', '/v1/computing/jobs')).data
   expect(listed.run).toMatchObject({
@@ -104,7 +108,7 @@ it('retries from the original files, and lists the failure with its machine', as
 })
 
 it('drops a machine that fails what another completes', async () => {
-  const { state, machines } = await (await startOnBoth({}, '[ $HOSTNAME = laptop ]', 12)).done
+  const { state, machines } = await (await startOnBoth({ tries: 2 }, '[ $HOSTNAME = laptop ]', 12)).done
   expect(state).toBe('COMPLETED')
   expect(machines).toMatchObject([
     { name: 'laptop', succeeded: 12 },

@@ -81,12 +81,20 @@ it.each([
   ['kill SEGV => $$', 'PROCESS_EXITED'],
   ['fork or sleep 99; exit 0', 'PROCESS_EXITED'],
   [`print $out pack('a Q>', 'R', 1e6), 'x' x 1e5; exit`, 'PROCESS_EXITED'],
-  ['print $out "not a frame"; sleep 99', 'PROCESS_EXITED'],
-  ['$x = "a" x 4e7; sleep 99', 'MEMORY_EXCEEDED']
+  ['print $out "not a frame"; sleep 99', 'PROCESS_EXITED']
 ])('keeps the replies before %s, and starts a new process', async (line, code) => {
   const job = await open({ ...LOCAL, memoryMiB: 30 })
   expect(await job.call('++$n', line, '3')).toMatchObject({ texts: ['1'], code, attempts: 1 })
   expect((await job.call('++$n')).texts).toEqual(['1'])
+})
+
+it('gives a call that exceeds its memory one more try in a fresh process', async () => {
+  const job = await open({ ...LOCAL, memoryMiB: 60 })
+  const leak = 'push @kept, \\(my $x = ""); vec(${$kept[-1]}, 4e7, 8) = 1; sleep 99 if @kept > 1; "ok"'
+  expect(await job.call(leak, leak)).toMatchObject({ texts: ['ok', 'ok'], attempts: 2 })
+  expect(await job.call(leak)).toMatchObject({ texts: ['ok'], attempts: 2 })
+  const tooLarge = { texts: ['1'], code: 'MEMORY_EXCEEDED', attempts: 2 }
+  expect(await job.call('++$n', '$x = "a" x 8e7; sleep 99', '3')).toMatchObject(tooLarge)
 })
 
 it('runs neither finished nor returned calls when it restarts a request with more memory', async () => {

@@ -116,8 +116,15 @@ it('spreads slow commands that were queued behind quick ones over all slots', ()
   expect(run.finish()).toBeLessThan(1100)
 })
 
-it("reports the failure on the caller's machine when the retry fails too", () => {
+it('does not try a failed command again by itself', () => {
   const run = simulate({}, [1], () => true)
+  for (const name of ['other', 'local']) run.join(name)
+  run.finish()
+  expect(run.results).toMatchObject([{ exitCode: 1, attempts: 1 }])
+})
+
+it("reports the failure on the caller's machine when the retry fails too", () => {
+  const run = simulate({ tries: 2 }, [1], () => true)
   for (const name of ['other', 'local']) run.join(name)
   run.finish()
   expect(run.results).toMatchObject([{ machine: 'local', attempts: 2 }])
@@ -183,7 +190,7 @@ it('examines no more machines per command in a larger pool', () => {
 
 it('gives each command one result while machines of a large pool fail, pause and leave', () => {
   const durations = Array.from({ length: 600 }, (_, seq) => 1 + (seq % 9))
-  const run = simulate({}, durations, (_, { peer }) => peer === 'node1')
+  const run = simulate({ tries: 2 }, durations, (_, { peer }) => peer === 'node1')
   for (const [i, machine] of joinPool(run, 60).slice(40).entries()) {
     run.step(30)
     if (i % 2 === 0) run.leave(machine)

@@ -76,7 +76,7 @@ function worker({
 } = {}) {
   const announced: string[] = []
   const view = new SharedView(
-    { name: 'test', cwd: directory, network: true, env: { HOME: home, ...env } },
+    { name: 'test', cwd: directory, env: { HOME: home, NIGHTSHIFT_SHARE: 'all', ...env } },
     join(home, 'state'),
     { hasCaller: () => hasCaller, onCredential: path => announced.push(path.slice(home.length + 1)) }
   )
@@ -147,8 +147,7 @@ it('does not list a withheld directory, but tells an absent name from a withheld
 it('gives nothing to a worker without a task, or of a job that shares only a snapshot', async () => {
   expect(await worker({ hasTask: false }).read('project/data')).toBe('NO_TASK')
   expect(await worker({ hasTask: false }).ask({ op: 'list', path: cwd })).toBe('NO_TASK')
-  for (const NIGHTSHIFT_SHARE of ['snapshot', 'misspelt'])
-    expect(await worker({ env: { NIGHTSHIFT_SHARE } }).read('notes')).toBe('WITHHELD')
+  expect(await worker({ env: { NIGHTSHIFT_SHARE: 'snapshot' } }).read('project/data')).toBe('WITHHELD')
 })
 
 it('shares a named path unless it is a credential, and a basefile even then', async () => {
@@ -192,8 +191,30 @@ it('withholds a file that it has shared once its directory is closed, or replace
   expect(await read('changing/config')).toBe('ESTALE')
 })
 
-it('narrows sharing to the project, named paths and the system', async () => {
-  const { read, ask } = worker({ env: { NIGHTSHIFT_SHARE: 'project' }, files: ['../closed/file'] })
+it('shares programs with their libraries, what their symlinks lead to, and editable packages', async () => {
+  const site = 'tools/one/lib/python3.15/site-packages'
+  const shared = [
+    '.local/lib/module',
+    'node/lib/npm',
+    'tools/one/pyvenv.cfg',
+    'tools/one/bin/one',
+    'sources/a.py',
+    'modules/b.py'
+  ]
+  const withheld = ['.local/share/notes', 'node/notes', 'tools/two/bin/two']
+  for (const name of [...shared, ...withheld, '.local/bin/x', 'node/bin/node', `${site}/x.pth`]) {
+    mkdirSync(dirname(join(home, name)), { recursive: true })
+    writeFileSync(join(home, name), name.endsWith('.pth') ? `${home}/sources\n` : 'text')
+  }
+  symlinkSync('../../tools/one/bin/one', join(home, '.local/bin/one'))
+  const env = { NIGHTSHIFT_SHARE: '', PATH: `${home}/.local/bin:${home}/node/bin`, PYTHONPATH: `${home}/modules` }
+  const { read } = worker({ env })
+  expect(await Promise.all(shared.map(read))).toEqual(shared.map(() => 'text'))
+  expect(await Promise.all(withheld.map(read))).toEqual(withheld.map(() => 'WITHHELD'))
+})
+
+it.each(['', 'misspelt'])('shares only the project, named paths and the system for %j', async NIGHTSHIFT_SHARE => {
+  const { read, ask } = worker({ env: { NIGHTSHIFT_SHARE }, files: ['../closed/file'] })
   expect(await Promise.all(['project/data', 'closed/file', 'notes'].map(read))).toEqual(['text', 'text', 'WITHHELD'])
   expect(await ask({ op: 'names', path: home })).toBe('WITHHELD')
   expect(await read('/etc/passwd')).toContain('root')

@@ -41,7 +41,7 @@ export function createFixture(dir: string): string {
 }
 
 function describeTree(cwd: string): string {
-  const list = String.raw`{ find . -printf '%p %y %m %l\n'; find . -type f ! -newermt 2020-01-01; find . -type f -exec cksum {} +; } | sort`
+  const list = String.raw`{ find . -printf '%p %y %m %l\n' -type f -printf '%p %n\n'; find . -type f ! -newermt 2020-01-01; find . -type f -exec cksum {} +; } | sort`
   return execFileSync('sh', ['-c', list], { cwd, encoding: 'latin1' })
 }
 
@@ -72,6 +72,7 @@ export function applyResult(
     if (change.kind === 'remove') (fs.lstatSync(path).isDirectory() ? fs.rmdirSync : fs.unlinkSync)(path)
     if (change.kind === 'file' || change.kind === 'symlink') fs.rmSync(path, { force: true })
     if (change.kind === 'symlink') fs.symlinkSync(change.target, path)
+    if (change.kind === 'link') fs.linkSync(resolve(cwd, change.target), path)
     if (change.kind === 'directory') fs.mkdirSync(path, { recursive: true })
     if ('content' in change) fs.appendFileSync(path, bytes(change.content))
     if (!('mode' in change)) continue

@@ -1,13 +1,4 @@
-import {
-  chmodSync,
-  existsSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  realpathSync,
-  rmdirSync,
-  writeFileSync
-} from 'node:fs'
+import { chmodSync, mkdtempSync, readdirSync, readFileSync, realpathSync, rmdirSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, describe, expect, it, onTestFinished } from 'vitest'
@@ -75,14 +66,12 @@ it.each([
   }
 })
 
-it.each(['directory', 'snapshot'] as const)('gives each command in a copy of a %s its own /tmp', async source => {
-  const { run } = await openSlot('copy', source)
-  const [existing, created] = [join(root, 'existing'), `${root}.created`]
+it('gives a command in a copy the real /tmp', async () => {
+  const { run } = await openSlot('copy', 'directory')
+  const existing = join(root, 'existing')
   writeFileSync(existing, 'real')
-  const line = `cat ${existing}; test -e ${created} && echo stale; echo x | tee ${existing} > ${created}`
-  const outcome = { exitCode: 0, stdout: { data: btoa('real') }, discarded: expect.arrayContaining([created]) }
-  expect([await run(line), await run(line)]).toMatchObject([outcome, outcome])
-  expect([readFileSync(existing, 'utf8'), existsSync(created)]).toEqual(['real', false])
+  expect(await run(`cat ${existing}; echo x >${existing}`)).toMatchObject({ stdout: { data: btoa('real') } })
+  expect(readFileSync(existing, 'utf8')).toBe('x\n')
 })
 
 describe('an overlay that outlasts commands which only add files', () => {

@@ -178,9 +178,10 @@ export function withMapOptions(command: Command): Command {
     .option('--write <dir>', 'another directory that commands may write to', repeatable)
     .option('--overwrite', 'replace and remove files without keeping them as .old')
     .addOption(
-      new Option('--share <what>', 'what other machines may read; with "snapshot" they run their own programs').choices(
-        SHARING_MODES
-      )
+      new Option(
+        '--share <what>',
+        'what other machines may read; default project; with "snapshot" they run their own programs'
+      ).choices(SHARING_MODES)
     )
     .option(
       '--bf, --basefile <path>',
@@ -190,10 +191,15 @@ export function withMapOptions(command: Command): Command {
     .option('--tf, --transferfile <name>', 'also send a file per input, such as {.}.srt', repeatable)
     .option('--return <name>', 'an output to accept from an image or untrusted worker, such as {.}.out', repeatable)
     .option('--trc <name>', 'the same as --return', repeatable)
-    .option('--env <name>', 'pass this variable or function to images and untrusted workers too', repeatable)
+    .option(
+      '--env <name>',
+      'pass this secret to other machines, or this variable or function to isolated commands',
+      repeatable
+    )
     .optionsGroup('Execution:')
     .option('--image <name|dir>', 'run in this container image, or in one built from the image.json of this directory')
-    .option('--network', 'allow network access; implied when every input is a URL')
+    .option('--network', 'allow isolated commands network access; implied when every input is a URL')
+    .option('--no-network', 'keep commands from the network and the SSH agent')
     .addOption(
       new Option('--localhost <whose>', 'worker: commands use the localhost of their machine; default caller').choices(
         LOCALHOST_MODES
@@ -201,7 +207,11 @@ export function withMapOptions(command: Command): Command {
     )
     .option('-j, --jobs <n>', 'commands at once on all machines together: 4, +2, -1, 200%, or 0 for many', parseJobs)
     .option('--chunk <n>', 'commands sent to a machine at once; default: by measured time', integerInRange(1, 100_000))
-    .option('--retries <n>', 'attempts of a command; default 2; 1 repeats no request', integerInRange(1, 100))
+    .option(
+      '--retries <n>',
+      'attempts of a failing command, which may repeat its requests; default 1',
+      integerInRange(1, 100)
+    )
     .option('--ok-codes <list>', 'the exit codes that mean success, like 0,14; default 0', parseOkCodes)
     .option('--timeout <time>', 'kill a command that runs longer: 90, 5m, or 200% of the median time', parseTimeout)
     .option('--delay <time>', 'minimum time between two starts', secondsFrom(0))

@@ -135,7 +135,7 @@ async function commandViews(): Promise<Finding> {
       'there is no Perl, so this machine cannot run the commands of "map"',
       'install the package "perl"'
     )
-  const snapshot = "another machine's commands get only a snapshot of their project, and this machine's programs"
+  const snapshot = `this machine takes no part in another machine's "map" without --share snapshot`
   if ((await sandboxProblem()) !== undefined) return note('VIEW', `without a sandbox, ${snapshot}`)
   const { overlay, fuse } = await probeViews(existsSync(dataRoot()) ? dataRoot() : os.tmpdir())
   if (overlay !== undefined)

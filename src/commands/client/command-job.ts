@@ -173,7 +173,7 @@ export class CommandJob<C extends FilledCommand> {
     this.#outstandingBytes = 0
     const { events, context, committer, counts } = this.#session
     const { id, isDetached } = context.journal.job
-    const mayHaveActed = spec.network === true && spec.inPlace !== true && tasks.length > 0 && this.#wasCutShort
+    const mayHaveActed = spec.network !== false && spec.inPlace !== true && tasks.length > 0 && this.#wasCutShort
     const page = mayHaveActed ? { close: false } : this.#nextPage()
     const created = await this.#post<Wire.CreatedCommandJob & { readonly commitLog?: string }>(ROUTE, {
       spec,
@@ -188,7 +188,7 @@ export class CommandJob<C extends FilledCommand> {
     this.#takesCommands = !page.close
     context.journal.add([{ type: 'submitted', commitLog }])
     if (commitLog !== undefined) committer.log.open(commitLog)
-    if (spec.network === true) context.journal.sync()
+    if (spec.network !== false) context.journal.sync()
     if (mayHaveActed && created.isReopened !== true) reportUnknownEffects(this.#request, context.notices)
     this.#wasCutShort = true
     events.onStatus?.({ jobId: this.#job.id })

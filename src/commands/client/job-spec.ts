@@ -34,7 +34,7 @@ export function jobSpec<C extends FilledCommand>(
     forwardEnv: [...envNames, NESTING_VARIABLE],
     umask: process.umask(),
     writable: request.inPlace === true ? [] : [...writableDirectories(context.list, write)],
-    network: network !== false,
+    network: network === 'implied' ? undefined : network,
     inPlace: request.inPlace,
     placement: request.placement,
     parallel: jobs === undefined ? undefined : Math.min(jobs, LIMITS.parallelCommands),

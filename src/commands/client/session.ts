@@ -8,10 +8,7 @@ import type { Author, Change, CommitContext } from './transaction.ts'
 import type { FilledCommand, CommandEvents, CommandOutcome, CommandOutput, CommandSummary } from './types.ts'
 
 /** What a backend hands over for one command. */
-export interface BackendResult extends Pick<
-  Author,
-  'origin' | 'wasSent' | 'hasActedOutside' | 'rank'
-> {
+export interface BackendResult extends Pick<Author, 'origin' | 'wasSent' | 'hasActedOutside' | 'rank'> {
   readonly ending: StoredCommandOutcome
   readonly changes: readonly Change[]
   /** what the command has done to the real directory itself */

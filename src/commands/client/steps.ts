@@ -5,6 +5,7 @@ import { CommandJobSpecSchema, CommandSchema } from '../../model/command.ts'
 import { asNightshiftError } from '../../model/errors.ts'
 import type { JobClient } from '../../sdk/client/jobs-api.ts'
 import { logVariables } from '../shared/log-files.ts'
+import { secretsOf } from '../shared/secrets.ts'
 import { planCommands } from './run.ts'
 import type { CommandOutcome, FilledCommand } from './types.ts'
 
@@ -96,7 +97,12 @@ export class StepRunner {
     job.input.push(null)
   }
 
-  async #run(key: string, job: OpenJob, { cores, memoryMiB, gpus }: Step, first: FilledCommand): Promise<void> {
+  async #run(
+    key: string,
+    job: OpenJob,
+    { cores, memoryMiB, gpus, env = {} }: Step,
+    first: FilledCommand
+  ): Promise<void> {
     const { signal, onOutcome, onLost, onNotice } = this.#events
     const request = {
       ...this.#place,
@@ -104,9 +110,12 @@ export class StepRunner {
       commands: [first],
       more: job.input,
       isChained: true,
+      // The workflow has declared these, as with Snakemake's `envvars`.
+      envNames: Object.keys(secretsOf({ env })),
       cores,
       gpus,
       memoryGiB: memoryMiB === undefined ? undefined : memoryMiB / 1024,
+      network: true,
       overwrite: true
     }
     let problem = 'its job was aborted'

@@ -262,7 +262,8 @@ export class FileTransaction {
       })
     const rival = current === undefined || writers.get(path) === seq ? undefined : writers.get(path)
     // Do not deduplicate against another untrusted result, which may be revoked.
-    const mayBeKept = identity !== 'link' && identity.xattrs === undefined && (rival === undefined || origin !== 'untrusted')
+    const mayBeKept =
+      identity !== 'link' && identity.xattrs === undefined && (rival === undefined || origin !== 'untrusted')
     if (current !== undefined && mayBeKept && haveSameContent(path, staged)) {
       const { mode, mtimeMs } = fs.lstatSync(osPath(staged))
       fs.unlinkSync(osPath(staged))

@@ -75,7 +75,7 @@ export interface CommandRunOptions extends VerificationOptions {
   readonly write?: readonly string[] | undefined
   /** the caller's environment; default: `process.env` */
   readonly env?: Readonly<Record<string, string | undefined>> | undefined
-  /** variables and exported functions that reach every worker, also in isolated mode */
+  /** variables and exported functions that reach every worker, even if they are secrets or the mode is isolated */
   readonly envNames?: readonly string[] | undefined
   /** commands that run at once, on all machines together */
   readonly jobs?: number | undefined
@@ -94,7 +94,7 @@ export interface CommandRunOptions extends VerificationOptions {
   readonly halt?: Halt | undefined
   /** text in the words that stands for the slot number */
   readonly slotToken?: string | undefined
-  /** what other machines may read; default: NIGHTSHIFT_SHARE, or else all */
+  /** what other machines may read; default: NIGHTSHIFT_SHARE, or else the project */
   readonly share?: (typeof SHARING_MODES)[number] | undefined
   /** whose `localhost` commands on other machines mean; default: NIGHTSHIFT_LOCALHOST, or else the caller's */
   readonly localhost?: (typeof LOCALHOST_MODES)[number] | undefined

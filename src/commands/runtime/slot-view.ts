@@ -18,7 +18,8 @@ export type ViewKind = 'overlay' | 'copy' | 'unsandboxed-copy' | 'in-place'
 /** What the slots of one job on one machine share. */
 export interface SlotContext {
   readonly spec: CommandJobSpec
-  readonly env: Variables
+  /** on the caller's machine, the secrets are filled in before the first command */
+  env: Variables
   readonly layout: ViewLayout
   readonly dir: string
   /** the best view that has not failed */
@@ -69,8 +70,8 @@ export class SlotView {
     const imported = outermost(outside.map(({ path }) => dirname(path)).filter(path => path !== '/'))
     const isPersistent = spec.persistent !== undefined
     const open = this.#open
-    // In a copy the kernel's cache tells nothing.
-    const tracesReads = this.#context.tracesReads === true || kind !== 'overlay'
+    // A command that connects cannot be run again to find out more, and in a copy the kernel's cache tells nothing.
+    const tracesReads = this.#context.tracesReads === true || spec.network === true || kind !== 'overlay'
     const watched = !watchesFiles || this.#context.hasSignals === true ? 'none' : tracesReads ? 'all' : 'writes'
     if (open?.kind === kind && open.watched === watched && imported.every(path => isWithin(path, open.imported))) {
       await open.view.reset(inputs)

@@ -12,6 +12,7 @@ import { type CapturedOutput, type CheckpointedFiles, placeFiles, stateSelector 
 import { Observation, type Permits } from './observer/observation.ts'
 import { NO_CONTENT, OutputCapture, type ResultContent } from './result-content.ts'
 import { hasMetOverlayLimit, refusedWrite, sandboxHints, stagingFailure } from './sandbox-effects.ts'
+import { SecretUse } from './secret-use.ts'
 import { envAssignments, type OpenView, type SlotContext, SlotView } from './slot-view.ts'
 import { type Exit, supervise, type Supervision } from './supervise.ts'
 import type { FoundFile } from '../shared/tree.ts'
@@ -40,12 +41,13 @@ export interface AttemptCheckpoints {
 }
 
 /** Collects an attempt's output, and passes each piece on. */
-export function captureOutput({ content, onOutput }: CommandAttempt): {
-  readonly output: CapturedOutput
-  readonly print: (stream: LogStream, bytes: Buffer) => void
-} {
+export function captureOutput(
+  { content, onOutput }: CommandAttempt,
+  secrets: SecretUse
+): { readonly output: CapturedOutput; readonly print: (stream: LogStream, bytes: Buffer) => void } {
   const output = { stdout: new OutputCapture(content), stderr: new OutputCapture(content) }
   const print = (stream: LogStream, bytes: Buffer): void => {
+    secrets.inOutput(bytes)
     onOutput(stream, output[stream].size, bytes)
     output[stream].write(bytes)
   }
@@ -108,6 +110,9 @@ export class Slot {
     const { view, dir } = open
     const { spec } = this.#context
     const { argv, signal, memory, pool, checkpoints } = attempt
+    const secrets = new SecretUse(this.#context.env, attempt.env)
+    secrets.inEntries(attempt.inputs.entries)
+    if (secrets.failure !== undefined) return voidOutcome({ startedAt: Date.now(), wallMs: 0 }, secrets.failure)
     if (attempt.stdin !== undefined) await writeFile(join(dir, 'stdin'), attempt.stdin())
     const hasHeldLock = this.#restarts.some(({ needsNewView, wasInterrupted }) => needsNewView && !wasInterrupted)
     const observation = (this.#observation = new Observation(open, this.#context.layout, attempt.permits, !hasHeldLock))
@@ -116,7 +121,7 @@ export class Slot {
       view.launcher.send(['try_mkdir', view.pathPrefix + path])
       observation.claims.set(path, 'lost')
     }
-    const { output, print } = captureOutput(attempt)
+    const { output, print } = captureOutput(attempt, secrets)
     const command = {
       cwd: view.cwd,
       stdin: attempt.stdin === undefined ? '/dev/null' : 'stdin',
@@ -156,7 +161,9 @@ export class Slot {
     const known = new Set(this.#restarts.flatMap(({ missedDirectories }) => [...missedDirectories]))
     const hasLostRace = hasFailed && !observation.missedDirectories.isSubsetOf(known)
     if (observation.needsNewView || ((mayHaveFailedOfIt || hasLostRace) && !observation.isPinned)) return 'rerun'
-    return await this.#conclude(open, attempt, { ended, output, observation })
+    secrets.inWrittenFiles(() => view.written())
+    const checked = failedWith(ended, ended.failure ?? secrets.failure)
+    return await this.#conclude(open, attempt, { ended: checked, output, observation })
   }
 
   /** Decides whether a run counts, and collects its changes. */
@@ -170,7 +177,9 @@ export class Slot {
     const { argv, content, checkpoints, inputs } = attempt
     const errors = output.stderr.tail + (ended.exitCode === 0 ? '' : output.stdout.tail)
     const failure =
-      ended.failure ?? stagingFailure(open, spec, ended, errors) ?? refusedWrite(open, layout, observation, ended, errors)
+      ended.failure ??
+      stagingFailure(open, spec, ended, errors) ??
+      refusedWrite(open, layout, observation, ended, errors)
     const exit = failedWith(ended, failure)
     const needsCopy = open.kind === 'overlay' && hasMetOverlayLimit(exit, errors, observation.files, layout)
     const obstacle = (): CallerView['obstacle'] => (view instanceof CallerView ? view.obstacle : undefined)
@@ -182,10 +191,7 @@ export class Slot {
     if (isComplete) await view.collect(changeSet)
     const missesFile = MISSING_FILE.test(errors)
     const { isPinned } = observation
-    // A caller without a worker may well lack the programs, and `missing | wc -l` succeeds.
-    const mayLackProgram = missesFile && inputs.hasCaller !== true && !(isObserved ? isPinned : spec.network !== false)
-    const complaint = hasFailed || (isComplete && mayLackProgram) ? errors : undefined
-    const judged = { obstacle: obstacle(), exitCode: exit.exitCode, errors: complaint, hasCaller: inputs.hasCaller }
+    const judged = { obstacle: obstacle(), exitCode: exit.exitCode, hasCaller: inputs.hasCaller }
     const move = needsCopy ? this.#leaveOverlay(inputs) : this.#verdicts?.judge(judged)
     // To change a file that is out of date is a conflict, which no other machine or view would have avoided.
     const isConflict =

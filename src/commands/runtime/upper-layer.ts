@@ -66,6 +66,9 @@ export async function readUpperLayer(layers: Layers, changes: ChangeSet): Promis
   const xattrs = await layers.xattrs.ofUpper()
   const lower = (path: string): Version | undefined =>
     versions(path).find(({ stats }) => stats.isDirectory() || stats.ctimeMs <= mountedAt)
+  /** Another command's new link changes a file's ctime, but not the file. */
+  const linked = (path: string, own: Stats): Version | undefined =>
+    versions(path).find(({ stats }) => own.nlink > 1 && stats.size === own.size && stats.mtimeMs === own.mtimeMs)
   const remove = (path: string): void => {
     for (const name of lowerNames(path)) removeIfSeen(`${path}/${name}`)
     changes.remove(path)
@@ -94,7 +97,7 @@ export async function readUpperLayer(layers: Layers, changes: ChangeSet): Promis
       remove(path)
       return true
     }
-    let before = parent === 'new' || changes.newDirectories.has(path) ? undefined : lower(path)
+    let before = parent === 'new' || changes.newDirectories.has(path) ? undefined : (lower(path) ?? linked(path, stats))
     if (before !== undefined && before.stats.isDirectory() !== stats.isDirectory()) {
       remove(path)
       before = undefined

@@ -13,7 +13,7 @@ export interface CallerAccess {
   /** commands run as the caller's user, so that its entry in /etc/passwd fits */
   readonly uid: number
   readonly gid: number
-  /** Aborts the commands that have not connected. After the others, this machine joins again with a snapshot. */
+  /** Aborts the commands that have not connected. After the others, this machine leaves the job. */
   readonly giveUp: (why: string) => void
 }
 

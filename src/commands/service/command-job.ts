@@ -28,6 +28,7 @@ import { type JobScratch, withDigest } from './job-directory.ts'
 import { JobMember } from './job-member.ts'
 import { JobMembers } from './job-members.ts'
 import type { JobRecorder } from './job-recorder.ts'
+import { JobSecrets } from './job-secrets.ts'
 import type { PersistentJob } from './persistent/persistent-job.ts'
 import type { FileSource } from './project-files.ts'
 import { RemoteFiles } from './remote-files.ts'
@@ -65,6 +66,7 @@ export class RunningCommandJob {
   readonly #recorder: JobRecorder
   readonly #links: WorkerLinks
   readonly #remote: RemoteFiles
+  readonly #secrets: JobSecrets
   readonly #members = new JobMembers()
   readonly #createdAt = Date.now()
   /** after a reopening: the worker on the caller's machine, until it is back */
@@ -81,6 +83,7 @@ export class RunningCommandJob {
     this.#directory = directory
     this.#links = links
     this.#recorder = recorder
+    this.#secrets = new JobSecrets(spec, origin)
     this.#scheduler = new CommandScheduler(spec)
     this.#remote = new RemoteFiles(spec, origin.dataDir, directory, {
       askForSnapshot: () => this.events.push({ type: 'snapshot-wanted' }),
@@ -264,7 +267,7 @@ export class RunningCommandJob {
     const member = new JobMember(this.#scheduler.join(peer, offer, Date.now()), to)
     this.#members.add(channel, member)
     this.#remote.expect(member)
-    member.open({ spec: this.spec, origin: this.origin, view: this.#remote.viewFor(peer) }, this.#directory.key)
+    member.open({ ...this.#secrets.opening, view: this.#remote.viewOffer }, this.#directory.key)
   }
 
   reportStatus(): void {
@@ -287,7 +290,7 @@ export class RunningCommandJob {
       case 'orphaned':
         return
       case 'remote':
-        if (!this.#remote.takeRequest(member, message.whyNoView)) this.syncWorker(channel, undefined)
+        this.#remote.prepare(member)
         break
       case 'ready':
         this.#admit(member, message)
@@ -325,6 +328,8 @@ export class RunningCommandJob {
   #admit(member: JobMember, ready: Extract<WorkerJobMessage, { type: 'ready' }>): void {
     member.endProbe()
     if (ready.isLocal && this.spec.placement === 'remote') return this.#refuse(member, undefined)
+    if (ready.isLocal && !this.#secrets.reveal(member, ready.proof))
+      return this.#refuse(member, "it cannot read the coordinator's data directory")
     member.hasView = ready.hasView === true
     if (ready.cpuLevel !== undefined) void this.#remote.compareCpu(member, ready.cpuLevel)
     for (const { seq } of ready.holdings?.commands ?? []) member.adopted.add(seq)
@@ -422,7 +427,7 @@ export class RunningCommandJob {
     if (member === undefined || machine.state !== 'ready') return
     if (message.type === 'permit') return member.to.send(withCommittedDirectory(message))
     if (machine.isLocal) return member.to.send(message)
-    const failed = this.#remote.send(member, message)
+    const failed = this.#remote.send(member, this.#secrets.withNamed(message))
     if (failed === undefined) return
     this.#takeResult(member, failed, machine.meanMs ?? 1000)
     this.#planSoon()

@@ -41,7 +41,7 @@ interface Hooks {
 
 /**
  * What a job exchanges with other machines. One that has mounted the caller's file system needs only standard input
- * and checkpoints. The others get a snapshot of the project, and each command's files.
+ * and checkpoints. If the job shares a snapshot instead, they get that, and each command's files.
  */
 export class RemoteFiles {
   readonly persistent: PersistentJob | undefined
@@ -52,9 +52,6 @@ export class RemoteFiles {
   readonly #view: SharedView
   readonly #hooks: Hooks
   readonly #waiting = new Set<JobMember>()
-  /** by peer: why it has no view */
-  readonly #withoutView = new Map<string, string>()
-  readonly #announced = new Set<string>()
   readonly #fileNotices = new Set<string>()
   /** in place: those that have just joined */
   #newcomers: readonly JobMember[] = []
@@ -122,17 +119,8 @@ export class RemoteFiles {
       this.#useSnapshot(refused ?? this.#files.offerSnapshot([...paths, ...(this.#spec.writable ?? [])]))
   }
 
-  viewFor(peer: string): ViewOffer | undefined {
-    return this.#withoutView.has(peer) ? undefined : this.#view.offer
-  }
-
-  /** Takes a worker's request for files. Returns false if it had the view until now, and has to join again. */
-  takeRequest(member: JobMember, whyNoView = 'it was offered no view'): boolean {
-    const { machine, hasView, to } = member
-    if (this.viewFor(machine.peer) !== undefined) this.#withoutView.set(machine.peer, whyNoView)
-    if (hasView) to.send({ type: 'close' })
-    else this.#prepare(member)
-    return !hasView
+  get viewOffer(): ViewOffer | undefined {
+    return this.#view.offer
   }
 
   /** Call when a worker joins. */
@@ -148,12 +136,12 @@ export class RemoteFiles {
     return this.#newcomers.length > 0
   }
 
-  #prepare(member: JobMember): void {
+  /** Takes the request of a worker that was offered no view. */
+  prepare(member: JobMember): void {
     const { placement, inPlace, cwd } = this.#spec
     const { refuse, askForSnapshot } = this.#hooks
-    const whyNoView = this.#withoutView.get(member.machine.peer) ?? 'NIGHTSHIFT_SHARE is "snapshot"'
-    if (placement === 'local') refuse(member, undefined)
-    else if (this.#spec.needsView === true) refuse(member, `it cannot see this machine's file system: ${whyNoView}`)
+    if (placement === 'local' || this.#view.offer !== undefined) refuse(member, undefined)
+    else if (this.#spec.needsView === true) refuse(member, 'NIGHTSHIFT_SHARE is "snapshot", which this job cannot use')
     else if (inPlace === true) {
       try {
         member.probe(cwd)
@@ -281,19 +269,9 @@ export class RemoteFiles {
     this.#hooks.notify(notice)
   }
 
-  #announceSnapshot({ machine: { peer, offer } }: JobMember): void {
-    const why = this.#withoutView.get(peer)
-    if (why === undefined || this.#announced.has(peer)) return
-    this.#announced.add(peer)
-    this.#hooks.notify(
-      `${offer.name} gets only a snapshot of the project, without dotfiles, ignored files, your home directory ` +
-        `and your programs, so results may differ there: ${why}`
-    )
-  }
-
   #useSnapshot(snapshot: readonly SnapshotEntry[] | string): void {
     this.#snapshot = snapshot
-    for (const member of this.#waiting) if (!member.isClosed) this.#prepare(member)
+    for (const member of this.#waiting) if (!member.isClosed) this.prepare(member)
     this.#waiting.clear()
   }
 
@@ -301,7 +279,6 @@ export class RemoteFiles {
     const refusal = await this.#python.describe(entries)
     if (member.isClosed || member.machine.state !== 'preparing') return
     if (refusal !== undefined) return this.#hooks.refuse(member, refusal)
-    this.#announceSnapshot(member)
     this.#announceWithheld()
     member.to.send({ type: 'snapshot', entries, python: this.#python.request })
   }

@@ -35,14 +35,15 @@ export class CallerRoots {
   }
 
   /** Rejects with the reason if this machine cannot mount one. */
-  async lease(peer: string, isPersistent: boolean): Promise<RootLease> {
-    const key = `${peer} ${isPersistent}`
+  async lease(peer: string, isPersistent: boolean, secrets: readonly string[]): Promise<RootLease> {
+    // What the kernel has cached is not searched for secrets again.
+    const key = `${peer} ${isPersistent} ${secrets.toSorted().join()}`
     const kept = this.#take(key)
     if (kept?.mount.isClosed === true) await kept.close()
     const root =
       kept?.mount.isClosed === false
         ? kept
-        : await CallerRoot.open(this.#dir, { reportsWrites: isPersistent, own: this.#own })
+        : await CallerRoot.open(this.#dir, { reportsWrites: isPersistent, secrets, own: this.#own })
     const release = async (): Promise<void> => {
       const older = this.#take(key)
       root.use(undefined)

@@ -1,4 +1,5 @@
 import type { RunningOutput } from '../../model/command.ts'
+import type { Variables } from '../../model/task.ts'
 import type { Holdings, SchedulingMessage } from '../../protocol/commands.ts'
 import { PersistentSlot } from '../runtime/persistent/persistent-slot.ts'
 import { ResultContent } from '../runtime/result-content.ts'
@@ -101,6 +102,11 @@ export class CommandQueue {
           if (task?.isUnclaimed === true && message.seqs.includes(task.seq)) abort.abort()
     }
     this.#wakeLanes()
+  }
+
+  reveal(secrets: Variables): void {
+    const { context } = this.#job
+    context.env = { ...context.env, ...secrets }
   }
 
   /** Call when the link has been detached. */

@@ -5,6 +5,11 @@ import { bubblewrapFeatures } from '../../runtime/sandbox/bubblewrap.ts'
 import { sshConfigMounts } from '../runtime/ssh-config.ts'
 import { ownCpuLevel } from '../shared/cpu-level.ts'
 import { commandEnvironment, jobDirectories, viewEnvironment, withAllocatedGpus } from '../shared/environment.ts'
+import { withheldIn } from '../shared/secrets.ts'
+import { observedFailure } from '../runtime/caller/verdict.ts'
+import { SecretUse } from '../runtime/secret-use.ts'
+import type { Variables } from '../../model/task.ts'
+import { tryReadText } from '../../util/try-read.ts'
 import { CAN_MOUNT } from '../runtime/launcher.ts'
 import type { ViewKind } from '../runtime/slot-view.ts'
 import { StagingArea } from '../runtime/staging-area.ts'
@@ -35,6 +40,9 @@ import type { HeldResults } from './held-results.ts'
 import { JobLink } from './job-link.ts'
 import { withSources } from './task-runner.ts'
 
+const USE_SNAPSHOT =
+  'with --share snapshot or NIGHTSHIFT_SHARE=snapshot, it runs its own programs on a copy of the project'
+
 /** How commands get the caller's files. With none of these, they run in place on a shared file system. */
 interface FileAccess {
   readonly isLocal?: boolean
@@ -49,6 +57,15 @@ interface JobParts {
   readonly packs: PackSource
   /** only for a resumable job */
   readonly held: HeldResults | undefined
+}
+
+/** Without the caller's file system, nothing tells which programs a command reads. In place, no run can be taken back. */
+function refuseWithoutSecrets(env: Variables, snapshot: StagingArea | undefined): void {
+  const use = new SecretUse(env)
+  use.inEntries([...(snapshot?.staged.values() ?? [])].map(({ entry }) => entry))
+  const [withheld] = snapshot === undefined ? withheldIn(env) : []
+  const failure = withheld === undefined ? use.failure : observedFailure({ kind: 'secret', path: withheld })
+  if (failure !== undefined) throw new Error(`${failure.message.replace(/^it/, 'a command')}; ${failure.advice}`)
 }
 
 /** A job on one worker: finds out how its commands can see the caller's directory, then hands them to a queue. */
@@ -116,6 +133,7 @@ export class WorkerJob {
     if (message.type === 'blob') this.#downloads.receive(message, payload)
     else if (message.type === 'file-answer') this.#callerLink.receive(message)
     else if (message.type === 'snapshot') this.#preparing = this.#prepare(message)
+    else if (message.type === 'secrets') this.queue?.reveal(message.env)
     else if (message.type === 'checkpoint-received') this.#to.confirmCheckpoint(message.blob)
     else if (message.type === 'output-wanted')
       this.#to.send({ type: 'output-so-far', commands: this.queue?.outputSoFar() ?? [] })
@@ -167,9 +185,10 @@ export class WorkerJob {
       if (offer.system !== system) throw new Error(`it runs ${system}, and this machine ${offer.system}`)
       if (this.#host.forcedView.length > 0) throw new Error('its worker has NIGHTSHIFT_COMMAND_VIEW set')
       if (!CAN_MOUNT || this.#host.isolation !== 'namespaces') throw new Error('it has no sandbox')
-      this.#rootLease = await this.#host.roots.lease(peer, this.#spec.persistent !== undefined)
+      const secrets = withheldIn(viewEnvironment(this.#spec, false))
+      this.#rootLease = await this.#host.roots.lease(peer, this.#spec.persistent !== undefined, secrets)
     } catch (error) {
-      return this.#to.send({ type: 'remote', whyNoView: errorMessage(error) })
+      return this.#refuseView(errorMessage(error))
     }
     const { root } = this.#rootLease
     root.use(this.#callerLink)
@@ -177,11 +196,15 @@ export class WorkerJob {
     await this.#prepare({ view: { offer, caller: { root, uid: offer.uid, gid: offer.gid, giveUp } } })
   }
 
-  /** The coordinator closes this job, and opens it again without the view. */
+  #refuseView(why: string): void {
+    const remedy = this.#spec.needsView === true ? '' : `; ${USE_SNAPSHOT}`
+    this.#to.send({ type: 'refused', reason: `it cannot see this machine's file system: ${why}${remedy}` })
+  }
+
   async #giveUpView(why: string): Promise<void> {
     await this.queue?.drain()
     if (!this.isReady) return
-    this.#to.send({ type: 'remote', whyNoView: why })
+    this.#refuseView(why)
     this.#ready = undefined
     this.detach()
     await this.queue?.close()
@@ -189,7 +212,10 @@ export class WorkerJob {
 
   #sendReady(): void {
     const holdings = this.#held && this.queue?.holdings(this.#isConfirmed)
-    if (this.#ready !== undefined) this.#to.send({ ...this.#ready, holdings })
+    if (this.#ready === undefined) return
+    const { proofFile } = this.#origin
+    const proof = this.#ready.isLocal && proofFile !== undefined ? tryReadText(proofFile) : undefined
+    this.#to.send({ ...this.#ready, holdings, proof })
   }
 
   async #openQueue({ isLocal = false, view, entries, python }: FileAccess): Promise<void> {
@@ -207,6 +233,7 @@ export class WorkerJob {
     const place = { dir, layout: directories, isSandboxed: viewKind !== 'unsandboxed-copy' }
     const venv = python && (await JobVenv.create(this.#provision(python, env), place))
     const snapshot = entries && (await this.#stageSnapshot(venv?.extendSnapshot(entries) ?? entries, dir))
+    if (!isLocal && view === undefined) refuseWithoutSecrets(env, snapshot)
     const wantsNetwork = spec.network !== false
     const isSandboxed = viewKind === 'overlay' || viewKind === 'copy'
     if (!wantsNetwork && !(isSandboxed && (await bubblewrapFeatures()).unshareNet))
@@ -224,7 +251,8 @@ export class WorkerJob {
       niceness: host.state.owner.rules?.nice ?? 0
     }
     const notify = (message: string): void => to.send({ type: 'notice', message })
-    if (viewKind === 'unsandboxed-copy') notify('there is no sandbox, so a write to an absolute path takes effect at once')
+    if (viewKind === 'unsandboxed-copy')
+      notify('there is no sandbox, so a write to an absolute path takes effect at once')
     const context = { spec, env: venv?.activate(env) ?? env, redirect: venv?.redirect, layout, dir, viewKind, notify }
     this.#closed.signal.throwIfAborted()
     if (!isLocal) this.#held?.createDirectory()

@@ -1,6 +1,7 @@
 import { execFileSync } from 'node:child_process'
 import { appendFileSync, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:net'
+import { homedir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { StepRunner } from '../../../src/commands/client/steps.ts'
@@ -33,13 +34,13 @@ async function project(files: Record<string, string>, request: MapRequest) {
   const cwd = await folder(files)
   return {
     cwd,
-    map: async (more: Partial<MapRequest> = {}) => await client.map({ cwd, tries: 1, ...request, ...more }),
+    map: async (more: Partial<MapRequest> = {}) => await client.map({ cwd, ...request, ...more }),
     sh: (script: string) => execFileSync('bash', ['-ec', script], { cwd, encoding: 'utf8' }),
     tree: () => treeOf(cwd)
   }
 }
 
-/** A directory that commands cannot write to for good. /tmp is not private while other tests have mounts below it. */
+/** A directory below an overlay, which /tmp does not get while other tests have mounts below it. */
 function scratch(): string {
   const dir = mkdtempSync('/var/tmp/nightshift-test-')
   onTestFinished(() => rmSync(dir, { recursive: true }))
@@ -73,7 +74,7 @@ it('gives the files of some serial order', async () => {
 it('does so where commands cannot be observed', async () => {
   vi.stubEnv('NIGHTSHIFT_OBSERVE', 'off')
   onTestFinished(() => void vi.stubEnv('NIGHTSHIFT_OBSERVE', undefined))
-  await expectSerialOutcomes(client, folder, { numRuns: 6 })
+  await expectSerialOutcomes(client, folder, { numRuns: 6, network: false })
 })
 
 describe('a file that several commands change', () => {
@@ -142,7 +143,7 @@ describe('a file that several commands change', () => {
     expect(tree()).toEqual({ ...files, rows: '1\n2\n3\n' })
   })
 
-  it.each(['date +%N$1 >log', 'echo $1 >log; cat log', 'echo $1 >new; mv new log'])(
+  it.each(['date +%N$1 >log', 'echo $1 >log; cat log', 'echo $1 >new; perl -e "rename q(new), q(log)"'])(
     'keeps each version if they only overwrite it, and runs each once: %s',
     async script => {
       const { visit, count } = await rendezvous()
@@ -168,10 +169,10 @@ describe('a file that several commands change', () => {
   })
 
   it('keeps each version that was copied over an existing file', async () => {
-    const request = { command: 'sh go.sh {}', files: ['?'], overwrite: true }
+    const request = { command: 'sh go.sh {}', files: ['?'] }
     const { map, sh } = await project({ a: '1\n', b: '2\n', c: '3\n', last: '0\n', 'go.sh': 'cp $1 last' }, request)
     await map()
-    expect(sh('sort last*')).toBe('1\n2\n3\n')
+    expect(sh('sort last last.old*')).toBe('0\n1\n2\n3\n')
   })
 
   it('gets all appends of workflow steps that also share a database', async () => {
@@ -204,14 +205,17 @@ describe('a file that several commands change', () => {
     expect(results.map(({ stdout }) => Number(stdout)).sort((a, b) => a - b)).toEqual(numbers(3))
   })
 
-  it.each(['', 'log'])('repeats no request for a log where commands cannot be observed: %j exists', async existing => {
+  it.each([
+    ['0\n', 0],
+    ['', 3]
+  ])('repeats no request for a log with %j where commands cannot be observed', async (log, failed) => {
     const { visit, count } = await rendezvous()
     const meet = `cd ${sharedDirectory()}; touch $1; until [ $(ls | wc -l) = 4 ]; do sleep 0.1; done`
-    const files = { 'go.sh': `${visit}; echo $1 >>log; ${meet}`, ...(existing === '' ? {} : { log: '' }) }
-    const request = { command: 'sh go.sh', values: numbers(4), jobs: 4, network: true, tries: undefined }
+    const files = { 'go.sh': `${visit}; echo $1 >>log; ${meet}`, log }
+    const request = { command: 'sh go.sh', values: numbers(4), jobs: 4 }
     const { map, sh } = await project(files, { ...request, env: { NIGHTSHIFT_OBSERVE: 'off' } })
-    await map()
-    expect([count(), sh('sort log*')]).toEqual([4, '1\n2\n3\n4\n'])
+    expect(await map()).toMatchObject({ failed })
+    expect([count(), sh('sort log*')]).toEqual([4, `${log}1\n2\n3\n4\n`])
   })
 
   it('joins no unobserved overwrites of an empty file', async () => {
@@ -233,7 +237,7 @@ describe('a file that several commands change', () => {
   it('repeats no request and loses no entry if only some unobserved commands find the log missing', async () => {
     const { visit, count } = await rendezvous()
     const files = { 'go.sh': `${visit}; sleep 0.$1; echo $1 >>log` }
-    const request = { command: 'sh go.sh', values: numbers(8), jobs: 3, network: true, tries: undefined }
+    const request = { command: 'sh go.sh', values: numbers(8), jobs: 3 }
     const { map, sh } = await project(files, { ...request, env: { NIGHTSHIFT_OBSERVE: 'off' } })
     await map()
     // A version that is kept whole begins with the entries that its command found.
@@ -264,7 +268,7 @@ describe('a file that the user edits while a command changes it', () => {
   const edited = async (isEdited: (count: number) => boolean) => {
     const cwd = await folder({ a: 'one\n' })
     const { visit } = await rendezvous(count => isEdited(count) && appendFileSync(join(cwd, 'a'), 'mine\n'))
-    const request = { command: `sed -i s/one/two/ {}; ${visit}`, values: ['a'], network: true, overwrite: true }
+    const request = { command: `sed -i s/one/two/ {}; ${visit}`, values: ['a'], tries: 5, overwrite: true }
     const { failed } = await client.map({ cwd, ...request })
     return { failed, tree: treeOf(cwd) }
   }
@@ -278,23 +282,58 @@ describe('a file that the user edits while a command changes it', () => {
   })
 })
 
-describe('what a commit cannot keep', () => {
-  it.each(['TMPDIR', 'XDG_CACHE_HOME'])('keeps a file that was moved to %s', async variable => {
-    const files = { a: 'data', 'go.sh': `gzip -c $1 >$${variable}/$1.gz && rm $1` }
-    const env = { [variable]: variable === 'TMPDIR' ? scratch() : sharedDirectory() }
-    const { map, tree } = await project(files, { command: 'sh go.sh {}', values: ['a'], overwrite: true, env })
-    expect((await map()).notices).toContainEqual(naming('a.gz'))
-    expect(tree()['a.old']).toBe('data')
+describe('a name that several commands create', () => {
+  const meet = (count: number): string =>
+    `(cd ${sharedDirectory()}; touch $1; until [ $(ls | wc -l) = ${count} ]; do sleep 0.1; done)`
+
+  it('is won by one of those that use mkdir', async () => {
+    const files = { 'go.sh': `${meet(4)}; if mkdir seen/$2 2>&-; then echo $2; fi`, 'seen/keep': '' }
+    const { map } = await project(files, { command: 'sh go.sh {#} {}', values: ['x', 'x', 'y', 'y'], jobs: 4 })
+    expect((await map()).results.map(({ stdout }) => stdout).sort()).toEqual(['', '', 'x\n', 'y\n'])
   })
 
-  it.each([
-    ['true', 'ln {} b', 'hard links'],
-    ['ln a b', 'echo new >{}', 'hard links'],
-    ['true', `python3 -c 'import os; os.setxattr("a", "user.k", b"1")'; : {}`, 'extended attributes']
-  ])('reports it: %s; %s', async (setup, command, what) => {
-    const { map, sh } = await project({ a: 'a' }, { command, values: ['a'], overwrite: true })
-    sh(setup)
-    expect((await map()).notices).toEqual([naming(what)])
+  it('costs no rerun with mkdir -p, before or after a connection', async () => {
+    const { visit, count } = await rendezvous()
+    const files = { 'go.sh': `mkdir -p a/b; ${visit}; mkdir -p c; ${meet(4)}; touch a/b/$1 c/$1` }
+    const { map, sh } = await project(files, { command: 'sh go.sh', values: numbers(4), jobs: 4 })
+    expect(await map()).toMatchObject({ failed: 0, notices: [], results: Array(4).fill({ tries: 1 }) })
+    expect([count(), sh('echo $(ls a/b) $(ls c)')]).toEqual([4, '1 2 3 4 1 2 3 4\n'])
+  })
+
+  it('fails none of those that test for it first', async () => {
+    const files = { 'go.sh': `set -e; [ -d out ] || mkdir out; ${meet(3)}; touch out/$1` }
+    const { map, sh } = await project(files, { command: 'sh go.sh', values: numbers(3), jobs: 3 })
+    expect([(await map()).failed, sh('echo $(ls out)')]).toEqual([0, '1 2 3\n'])
+  })
+})
+
+describe('what a command has in a shell', () => {
+  it('fails rather than part a rewritten file from its hard links', async () => {
+    const { map, sh, tree } = await project({ a: 'a' }, { command: 'echo new >{}', values: ['a'] })
+    sh('ln a b')
+    expect(await map()).toMatchObject({ failed: 1, results: [{ problem: naming('--in-place') }] })
+    expect(tree()).toEqual({ a: 'a', b: 'a' })
+  })
+
+  it('fails a command that has ignored a refused write', async () => {
+    const outside = mkdtempSync(join(homedir(), 'nightshift-test-'))
+    onTestFinished(() => rmSync(outside, { recursive: true }))
+    const files = { 'go.sh': `{ echo $1 >${outside}/result; } 2>&-; true` }
+    const { map } = await project(files, { command: 'sh go.sh', values: [1] })
+    expect(await map()).toMatchObject({ failed: 1, results: [{ problem: naming(`--write ${outside}`) }] })
+    expect([(await map({ write: [outside] })).failed, treeOf(outside)]).toEqual([0, { result: '1\n' }])
+  })
+
+  it('waits for a background writer however long it takes', async () => {
+    const { map, tree } = await project({}, { command: 'echo {} | tee >(sleep 11; cat >late)', values: [1] })
+    await map()
+    expect(tree()).toEqual({ late: '1\n' })
+  })
+
+  it('sends the request of a failing command once', async () => {
+    const { visit, count } = await rendezvous()
+    const { failed } = await client.map({ cwd: await folder(), command: `${visit}; exit {}`, values: [22] })
+    expect([failed, count()]).toEqual([1, 1])
   })
 
   it.runIf(process.getuid?.() === 0)('gives a replaced file its old group', async () => {
@@ -304,19 +343,19 @@ describe('what a commit cannot keep', () => {
     expect(sh('stat -c %g a; cat a')).toBe('4321\nb')
   })
 
-  it('names --network for a connection that fails silently', async () => {
+  it('names --no-network for a connection that it has made fail silently', async () => {
     const { map } = await project({}, { command: '{ : </dev/tcp/127.0.0.1/9; } 2>/dev/null; exit {}', values: [7] })
-    expect((await map()).notices).toEqual([naming('--network')])
+    expect((await map({ network: false })).notices).toEqual([naming('--no-network')])
   })
 
-  it('reaches the SSH agent with the network', async () => {
+  it.each(['SSH_AUTH_SOCK', 'OTHER_SERVER'])('reaches the socket in /tmp that %s names', async variable => {
     const socket = join(scratch(), 'agent')
     const server = createServer(client => client.end('hello'))
     await new Promise<void>(resolve => server.listen(socket, resolve))
     onTestFinished(() => void server.close())
-    const files = { 'ask.cjs': "require('net').connect(process.env.SSH_AUTH_SOCK).pipe(process.stdout)" }
-    const request = { command: [process.execPath, 'ask.cjs'], values: [1], env: { SSH_AUTH_SOCK: socket } }
-    const { results } = await (await project(files, { ...request, network: true })).map()
+    const files = { 'ask.cjs': `require('net').connect(process.env.${variable}).pipe(process.stdout)` }
+    const request = { command: [process.execPath, 'ask.cjs'], values: [1], env: { [variable]: socket } }
+    const { results } = await (await project(files, request)).map()
     expect(results).toMatchObject([{ stdout: 'hello' }])
   })
 })

@@ -71,22 +71,17 @@ describe('committing', () => {
   })
 
   it('keeps every version of a contested file, also one that extends the original', async () => {
-    const { map, tree } = await project({ out: '1\n' }, { command: 'seq {} >out', values: [2, 3, 4], overwrite: true })
-    expect((await map()).notices).toEqual([expect.stringContaining('out')])
-    expect(tree()).toEqual({ out: '1\n2\n', out_2: '1\n2\n3\n', out_3: '1\n2\n3\n4\n' })
+    const { map, tree } = await project({ out: '1\n' }, { command: 'seq {} >out', values: [2, 3, 4] })
+    expect((await map()).notices).toContainEqual(expect.stringContaining('{#}'))
+    expect(tree()).toEqual({ 'out.old': '1\n', 'out.old-1': '1\n2\n', 'out.old-2': '1\n2\n3\n', out: '1\n2\n3\n4\n' })
   })
 
-  it.each([
-    ['echo $1 >$out; echo ok >done$1', 1],
-    ['mkdir $out; touch $out/$(seq -s " $out/" 200); echo $1 >$out/z; echo ok >done$1', 1],
-    ['touch $out', 1],
-    ['touch $out; ln -s gone $out.link; echo ok >done$1', 0],
-    ['echo $1 >$out; mv $out done$1', 0]
-  ])('reports data left in a temporary directory once: %s', async (script, count) => {
-    // /tmp is not private while other tests have mounts below it
-    const prefix = `/var/tmp/discarded-${process.pid}-`
-    const { map } = await project({ 's.sh': `out=${prefix}$1; ${script}` }, { command: 'sh s.sh {}', values: [1, 2] })
-    expect(await map()).toMatchObject({ succeeded: 2, notices: Array(count).fill(expect.stringContaining(prefix)) })
+  it.each(['TMPDIR', 'XDG_CACHE_HOME'])('keeps what a command leaves in %s', async variable => {
+    const dir = await folder()
+    const script = `mkdir -p $${variable}/d; echo $1 >$${variable}/d/$1`
+    const request = { command: 'sh s.sh {}', values: [1, 2], env: { [variable]: dir } }
+    expect(await (await project({ 's.sh': script }, request)).map()).toMatchObject({ succeeded: 2, notices: [] })
+    expect(treeOf(dir)).toEqual({ 'd/1': '1\n', 'd/2': '2\n' })
   })
 
   it('joins appends in input order', async () => {

@@ -70,7 +70,7 @@ function commonOrder(ids: readonly string[], dumps: readonly string[]): string[]
 export async function expectSerialOutcomes(
   client: Nightshift,
   newDirectory: () => Promise<string>,
-  parameters: { readonly numRuns: number }
+  { network, ...parameters }: { readonly numRuns: number; readonly network?: boolean }
 ): Promise<void> {
   const property = fc.property(scenarios, async ({ isScript, existing, overwrite, jobs, commands }) => {
     const ids = commands.map((_, i) => `c${i}`)
@@ -92,7 +92,7 @@ export async function expectSerialOutcomes(
 
     const cwd = await prepare()
     const request = isScript ? { command: 'sh steps.sh {}', values: ids } : { command: '{}', values: lines }
-    const summary = await client.map({ cwd, ...request, overwrite, jobs, tries: 1 })
+    const summary = await client.map({ cwd, ...request, overwrite, jobs, network })
     expect(summary).toMatchObject({ succeeded: ids.length, failed: 0 })
     const actual = dumpsOf(cwd)
     const order = commonOrder(ids, actual.slice(0, -1))

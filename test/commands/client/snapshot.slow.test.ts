@@ -13,6 +13,7 @@ let network: LocalNetwork
 let client: Nightshift
 beforeAll(async () => {
   vi.stubEnv('NIGHTSHIFT_COMMAND_VIEW', 'snapshot')
+  vi.stubEnv('NIGHTSHIFT_SHARE', 'snapshot')
   network = await ownNetwork()
   vi.stubEnv('NIGHTSHIFT_DATA', join(network.dir, 'data'))
   client = await findCoordinator(join(network.dir, 'coordinator'))
@@ -28,6 +29,12 @@ it('sends the project and what a command names, but no ignored files or other in
   const command = ': {} ref.bin; echo $(find -mindepth 1 | cut -c3- | LC_ALL=C sort)'
   const { results } = await client.map({ cwd, command, files: ['in/*'] })
   expect(results.map(({ stdout }) => stdout)).toEqual([1, 2].map(i => `in in/${i} lib lib/a.py out ref.bin\n`))
+})
+
+it('leaves the machine out unless the job shares a snapshot', async () => {
+  const request = { cwd: await folder(), command: 'echo', values: [1], env: { NIGHTSHIFT_SHARE: '' } }
+  const refusal = { code: 'NS_E_NOT_PLACED', message: expect.stringContaining('--share snapshot') }
+  await expect(client.map(request)).rejects.toMatchObject(refusal)
 })
 
 it('loses no write of sequential commands, named or not', async () => {

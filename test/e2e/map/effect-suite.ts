@@ -38,12 +38,11 @@ export function testEffectLines(places: Places) {
   })
 
   /** Defines the words that effect-lines.txt explains. The exit code is that of the program. */
-  async function run(program: string, networkOption: string, script: string) {
+  async function run(program: string, script: string) {
     const path = `${port}/${randomUUID()}`
     const words = String.raw`
     export PATH=~/bin:$PATH U=http://${IS_ROOT ? machines.ipOf('laptop') : '127.0.0.1'}:${path} L=http://localhost:${path}
     P() { timeout 100 ${program} "$@"; echo $? >../status; }
-    N() { P ${networkOption} "$@"; }
     S() { printf '#!/bin/bash\n%s\n' "$1" >s; chmod +x s; }
     sent() { curl -s $U; }
     owner() { coproc sqlite3 a.db; echo "$1; select 'ready';" >&${'$'}{COPROC[1]}; grep -qm1 ready <&$COPROC; }
@@ -54,11 +53,11 @@ export function testEffectLines(places: Places) {
   let desktop: Promise<unknown> | undefined
   /** Two machines have four slots. With -j4, the first would get them all if the second joined the job late. */
   const map = async (script: string) =>
-    await run(`nightshift map --overwrite ${desktop === undefined ? '-j4' : ''}`, '--network', script)
+    await run(`nightshift map --overwrite ${desktop === undefined ? '-j4' : ''}`, script)
 
   /** Joins the second machine once, and lets it fetch the programs of the tests. */
   async function needDesktop(): Promise<void> {
-    const warmUp = `N 'post {}; python3 -c "import logging"; sqlite3 -version; meet 4' ::: 1 2 3 4`
+    const warmUp = `P 'post {}; python3 -c "import logging"; sqlite3 -version; meet 4' ::: 1 2 3 4`
     await (desktop ??= machines.joinDesktop('taskset -c 0,1').then(async () => await map(warmUp)))
   }
 
@@ -67,7 +66,7 @@ export function testEffectLines(places: Places) {
 
     const selected = LINES.filter(({ placeInCi }) => (placeInCi === place) === (places === 'one'))
     it.each(selected.map(line => [line.script, line] as const))('%s', async (script, line) => {
-      const [actual, expected] = await Promise.all([map(script), run('parallel --will-cite -k -j4', '', script)])
+      const [actual, expected] = await Promise.all([map(script), run('parallel --will-cite -k -j4', script)])
       const isMarked = line.only === '' || line.only === place
       const code = isMarked ? line.code : expected.code === 0 ? 0 : 3
       expect([actual.code, actual.stdout], actual.stderr).toEqual([code, expected.stdout])
@@ -82,7 +81,7 @@ export function testEffectLines(places: Places) {
       ])('keeps finished commands, and runs the traps of the others: %s', async stop => {
         const { stdout, stderr } = await map(`
         S 'trap "post trap; exit 1" INT; [ $1 -le 4 ] || { post waits; sleep 60; }; echo $1 >o$1; echo $1 >>log'
-        set -m; nightshift map --network -j4 --joblog ../ended ./s ::: {1..8} &
+        set -m; nightshift map -j4 --joblog ../ended ./s ::: {1..8} &
         until [ $(sent | wc -l) = 4 ] && [ $(wc -l <../ended) = 5 ]; do sleep .2; done
         sleep 1; ${stop} >&2; wait; echo o? $(cat log) $(sent | grep -c trap)`)
         expect(stdout, stderr).toBe('o1 o2 o3 o4 1 2 3 4 4\n')

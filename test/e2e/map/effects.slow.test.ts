@@ -8,7 +8,7 @@ it('names the observer if a signal interrupts a command that has connected, and 
     S 'post $1; python3 -c "import os, signal as s; s.signal(s.SIGALRM, lambda *_: 0); s.setitimer(0, 2e-4, 2e-4)
 for _ in range(5000): os.mkdir(str(_)); os.rmdir(str(_))
 s.setitimer(0, 0)"'
-    N --retries 1 ./s ::: a; sent; N -j1 ./s ::: b`)
+    P ./s ::: a; sent; P --retries 2 -j1 ./s ::: b`)
   expect([code, stdout], stderr).toEqual([0, 'a\n'])
   expect(stderr).toContain('NIGHTSHIFT_OBSERVE=off')
 })
@@ -19,7 +19,7 @@ it.runIf(IS_ROOT).each([
 ])('chooses the machines for commands that connect to localhost with %j', async (option, hosts) => {
   await needDesktop()
   const { stdout, stderr } = await map(`
-    N ${option} --joblog log 'sleep 2; curl -s $L; : {}' ::: {1..8}; tail -n +2 log | cut -f2 | sort -u`)
+    P ${option} --joblog log 'sleep 2; curl -s $L; : {}' ::: {1..8}; tail -n +2 log | cut -f2 | sort -u`)
   expect(stdout, stderr).toBe(hosts)
   expect(stderr.includes('--localhost worker')).toBe(option === '')
 })
@@ -32,14 +32,14 @@ it('keeps every version if a commit replaces a file before another machine has f
       sqlite3 a.db "insert into t values($1)"; U=$U/inserted meet 2'
     sqlite3 a.db 'create table t(n)'; cp a.db empty
     (while cmp -s a.db empty; do sleep .2; done; U=$U/committed post yes) &
-    N --retries 1 ./s ::: 1 2 3 4; for d in a*.db; do sqlite3 $d 'select * from t'; done | sort -u`)
+    P ./s ::: 1 2 3 4; for d in a*.db; do sqlite3 $d 'select * from t'; done | sort -u`)
   expect(stdout, stderr).toBe('1\n2\n3\n4\n')
 })
 
-it('never repeats a request with --retries 1 when the nodes are killed', async () => {
+it('never repeats a request when the nodes are killed', async () => {
   await needDesktop()
   const url = await map(`S '[ $1 -gt 2 ] || post $1; until [ -e ~/go ]; do sleep .2; done; [ $1 -le 2 ] || post $1'
-    N --retries 1 --detach ./s ::: 1 2 3 4 >&2; until [ $(sent | wc -l) = 2 ]; do sleep .2; done; echo $U`)
+    P --detach ./s ::: 1 2 3 4 >&2; until [ $(sent | wc -l) = 2 ]; do sleep .2; done; echo $U`)
   await machines().kill()
   await machines().output('touch go; nightshift up')
   await machines().output('nightshift up', { on: 'desktop' })

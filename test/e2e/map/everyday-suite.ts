@@ -15,9 +15,13 @@ const DEPENDENT = linesOf('dependent-lines.txt').map(line => ({ ...line, placeIn
 
 /** The desktop has none of the caller's files or programs. With a snapshot it needs the programs, so it gets them. */
 const PLACES = [
-  { place: 'laptop', lines: EVERYDAY },
-  { place: 'desktop', lines: [...EVERYDAY, ...DEPENDENT] },
-  { place: 'snapshot', lines: EVERYDAY.filter(({ only }, index) => only === 'snapshot' || index % 4 === 0) }
+  { place: 'laptop', option: '', lines: EVERYDAY },
+  { place: 'desktop', option: ' --share all', lines: [...EVERYDAY, ...DEPENDENT] },
+  {
+    place: 'snapshot',
+    option: ' --share snapshot',
+    lines: EVERYDAY.filter(({ only }, index) => only === 'snapshot' || index % 4 === 0)
+  }
 ]
 
 export function testEverydayLines(places: Places): void {
@@ -32,8 +36,8 @@ export function testEverydayLines(places: Places): void {
 
   const oracle = new Map<string, Awaited<ReturnType<typeof runWith>>>()
 
-  describe.each(PLACES)('on $place', ({ place, lines }) => {
-    const map = `nightshift map${place === 'snapshot' ? ' --share snapshot' : ''}`
+  describe.each(PLACES)('on $place', ({ place, option, lines }) => {
+    const map = `nightshift map${option}`
 
     beforeAll(async () => {
       if (place === 'laptop') return

@@ -10,6 +10,8 @@ export interface Effect {
   readonly name: string
   readonly setup?: string
   readonly line: string
+  /** waits for what GNU parallel leaves running */
+  readonly settle?: string
 }
 
 const COUNT = 'n=$(cat $e.n); sleep .1; echo $((n + 1)) >$e.n; say $n'
@@ -26,16 +28,44 @@ export const EFFECTS: readonly Effect[] = [
   { name: 'symlink', line: 'ln -s $1 $e.$1' },
   { name: 'hard link', setup: 'echo x >$e', line: 'ln $e $e.$1' },
   { name: 'link a new file', line: 'echo $1 >$e.$1; ln $e.$1 $e.$1.too' },
-  { name: 'rename a linked file', setup: 'for n in a b c; do echo $n >$e.$n; ln $e.$n $e.$n.too; done', line: 'mv $e.$1 $e.$1.moved' },
-  { name: 'edit a linked file', setup: 'for n in a b c; do echo $n >$e.$n; ln $e.$n $e.$n.too; done', line: 'sed -i \\$ax $e.$1' },
+  {
+    name: 'rename a linked file',
+    setup: 'for n in a b c; do echo $n >$e.$n; ln $e.$n $e.$n.too; done',
+    line: 'mv $e.$1 $e.$1.moved'
+  },
+  {
+    name: 'edit a linked file',
+    setup: 'for n in a b c; do echo $n >$e.$n; ln $e.$n $e.$n.too; done',
+    line: 'sed -i \\$ax $e.$1'
+  },
   { name: 'chmod', setup: 'touch $e.{a,b,c}', line: 'chmod 751 $e.$1' },
-  { name: 'rewrite with an ACL', setup: 'touch $e.{a,b,c}; chmod 600 $e.?; setfacl -m u:1:rw $e.?', line: 'echo $1 >$e.$1' },
-  { name: 'rename with an ACL', setup: 'for n in a b c; do echo $n$n >$e.$n; done; chmod 600 $e.?; setfacl -m u:1:rw $e.b', line: 'mv $e.$1 $e.$1.moved' },
-  { name: 'rewrite with an attribute', setup: 'echo x | tee $e.{a,b,c}; setfattr -n user.k -v old $e.?', line: 'echo $1 >$e.$1' },
+  {
+    name: 'rewrite with an ACL',
+    setup: 'touch $e.{a,b,c}; chmod 600 $e.?; setfacl -m u:1:rw $e.?',
+    line: 'echo $1 >$e.$1'
+  },
+  {
+    name: 'rename with an ACL',
+    setup: 'for n in a b c; do echo $n$n >$e.$n; done; chmod 600 $e.?; setfacl -m u:1:rw $e.b',
+    line: 'mv $e.$1 $e.$1.moved'
+  },
+  {
+    name: 'rewrite with an attribute',
+    setup: 'echo x | tee $e.{a,b,c}; setfattr -n user.k -v old $e.?',
+    line: 'echo $1 >$e.$1'
+  },
   { name: 'set an attribute', setup: 'echo x | tee $e.{a,b,c}', line: 'setfattr -n user.k -v $1 $e.$1' },
   { name: 'count under flock', setup: 'echo 0 >$e.n', line: `(flock 9; ${COUNT}) 9>$e.lock` },
-  { name: 'count under mkdir', setup: 'echo 0 >$e.n', line: `until mkdir $e.lock 2>/dev/null; do sleep .1; done; ${COUNT}; rmdir $e.lock` },
-  { name: 'count under a symlink', setup: 'echo 0 >$e.n', line: `until ln -s $1 $e.lock 2>/dev/null; do sleep .1; done; ${COUNT}; rm $e.lock` },
+  {
+    name: 'count under mkdir',
+    setup: 'echo 0 >$e.n',
+    line: `until mkdir $e.lock 2>/dev/null; do sleep .1; done; ${COUNT}; rmdir $e.lock`
+  },
+  {
+    name: 'count under a symlink',
+    setup: 'echo 0 >$e.n',
+    line: `until ln -s $1 $e.lock 2>/dev/null; do sleep .1; done; ${COUNT}; rm $e.lock`
+  },
   { name: 'claim by mkdir', line: 'if mkdir $e 2>/dev/null; then say $1; fi' },
   { name: 'claim by O_EXCL', line: 'if (set -C; : >$e) 2>/dev/null; then say $1; fi' },
   { name: 'claim by symlink', line: 'if ln -s $1 $e 2>/dev/null; then say $1; fi' },
@@ -47,7 +77,11 @@ export const EFFECTS: readonly Effect[] = [
   { name: 'append in /tmp', line: 'echo $1 >>$t' },
   { name: 'use a temporary file', line: 'f=$(mktemp); echo $1 >$f; say $(cat $f); rm $f' },
   { name: 'write in the cache', line: 'echo $1 >$c.$1' },
-  { name: 'write in the background', line: '(sleep .3; echo $1 >$e.$1) &' },
+  {
+    name: 'write in the background',
+    line: '(sleep .3; echo $1 >$e.$1) &',
+    settle: 'until [ -s $e.a -a -s $e.b -a -s $e.c ]; do sleep .1; done'
+  },
   { name: 'post', line: 'post $1' },
   { name: 'print', line: 'say $1' }
 ]
@@ -59,9 +93,9 @@ export interface Case {
 }
 
 /** Together they have every effect, if there are enough of them. */
-export function seededCases(seed: number, count: number): Case[] {
+export async function seededCases(seed: number, count: number): Promise<Case[]> {
   const deck = fc.shuffledSubarray([...EFFECTS], { minLength: EFFECTS.length })
-  const effects = fc.sample(deck, { seed, numRuns: count }).flat()
-  const failing = fc.sample(fc.constantFrom('', '', '', 'a', 'b'), { seed, numRuns: count })
+  const effects = (await fc.sample(deck, { seed, numRuns: count })).flat()
+  const failing = await fc.sample(fc.constantFrom('', '', '', 'a', 'b'), { seed, numRuns: count })
   return failing.map((input, i) => ({ effects: effects.slice(4 * i, 4 * i + 4), failing: input }))
 }

@@ -26,6 +26,7 @@ ${forEachEffect(effects.map(({ line }) => line))}
 
 /** Prints a line for each file, request and line of output. Each begins with the name of its effect. */
 const DESCRIBE = String.raw`run=$(basename $PWD)
+rm -rf /tmp/$run-*.old* ~/.cache/$run-*.old*; find . -depth -name '*.old*' -exec rm -r {} +
 for f in /tmp/$run-* ~/.cache/$run-*; do [ ! -e $f ] || mv $f $(echo $f | sed "s,.*/$run-,,").outside; done
 find . -mindepth 1 -printf '%P %y %m %l' \( -type f -printf ' %n ' -exec sed -z 's/\n/,/g' {} \; -o -true \) -printf '\n'
 getfattr -hRd -m '^user|acl' -e hex . | awk '/^# file/ { file = $3; next } NF { print file, $0 }'
@@ -60,14 +61,16 @@ export function testAgainstParallel(cases: readonly Case[], oneLinersOn: readonl
       ${runner} | cat >../$run.out; code=\${PIPESTATUS[0]}\n${DESCRIBE}\nexit $code`,
       { cwd }
     )
-    const lines = stdout.split('\n').filter(line => !BACKUP.test(line.replace('.outside', '')))
+    const lines = stdout.split('\n')
     const ofEffects = given.effects.map((_, i) => lines.filter(line => line.startsWith(`e${i}`)).sort())
     return { code, stderr, ofEffects, others: lines.filter(line => !/^e\d/.test(line)).sort() }
   }
 
   const oracle = new Map<Case, Awaited<ReturnType<typeof run>>[]>()
   async function resultsOfParallel(given: Case) {
-    const inOrder = async (order: string) => await run(given, `parallel --will-cite -j1 ./s ::: ${[...order].join(' ')}`)
+    const settle = forEachEffect(given.effects.map(({ settle = '' }) => settle))
+    const inOrder = async (order: string) =>
+      await run(given, `(parallel --will-cite -j1 ./s ::: ${[...order].join(' ')}; ${settle})`)
     if (!oracle.has(given)) oracle.set(given, await Promise.all(ORDERS.map(inOrder)))
     return oracle.get(given) ?? []
   }
@@ -90,7 +93,10 @@ export function testAgainstParallel(cases: readonly Case[], oneLinersOn: readonl
         if (actual.code === 3 && NAMED_REFUSAL.test(actual.stderr)) return void refusals++
         expect([actual.code, actual.others], actual.stderr).toEqual([given.failing ? 3 : 0, possible[0]?.others])
         for (const [i, result] of actual.ofEffects.entries())
-          expect(possible.map(({ ofEffects }) => ofEffects[i]), actual.stderr).toContainEqual(result)
+          expect(
+            possible.map(({ ofEffects }) => ofEffects[i]),
+            actual.stderr
+          ).toContainEqual(result)
       })
 
     it('has used the machines, and has refused few of the scripts', async () => {

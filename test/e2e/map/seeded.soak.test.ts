@@ -2,4 +2,4 @@ import { TEST_SEED } from '../../support/full.ts'
 import { seededCases } from './seeded-effects.ts'
 import { testAgainstParallel } from './seeded-suite.ts'
 
-testAgainstParallel(seededCases(TEST_SEED + 1, 60), ['one machine'])
+testAgainstParallel(await seededCases(TEST_SEED + 1, 60), ['one machine'])

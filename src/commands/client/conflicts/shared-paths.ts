@@ -28,8 +28,6 @@ interface Subject {
   readonly change: Change
   readonly current: Stats | undefined
   readonly access: FileAccess
-  /** the run was not observed and may have acted outside, so `access` is a guess that avoids a rerun */
-  readonly isGuessed: boolean
 }
 
 export interface Assessment extends Subject {
@@ -79,8 +77,8 @@ export class SharedPaths<C extends FilledCommand> {
       const current = tryLstat(path)
       const isLock = change.kind === 'file' && change.content.size === 0 && current !== undefined && this.#isEmpty(path)
       if (isLock || current?.isDirectory() === true) continue
-      const access = run.accesses?.[i] ?? { use: await this.#assumedUse(run, path, change) }
-      const subject = { path, change, current, access, isGuessed: run.accesses === undefined && run.outsideRuns > 0 }
+      const access = run.accesses?.[i] ?? { use: this.#assumedUse(run, path, change) }
+      const subject = { path, change, current, access }
       const { use } = access
       const isBlind = use === 'appended' || use === 'overwritten'
       if (access.isCacheEntry === true && run.outsideRuns > 0) continue
@@ -97,7 +95,7 @@ export class SharedPaths<C extends FilledCommand> {
     await this.#session.context.sync(path)
     const current = tryLstat(path)
     if (current === undefined && !this.#session.committer.isDeferred(path)) return undefined
-    return { path, change, current, access, isGuessed: false, conflict: 'filled' }
+    return { path, change, current, access, conflict: 'filled' }
   }
 
   /** Call before a run is committed. Tells the committer how its files are used, and returns its rank. */
@@ -171,7 +169,7 @@ export class SharedPaths<C extends FilledCommand> {
   }
 
   /** Commands that use a file in different ways change it in the order of their commits, like those that read it. */
-  async #learn({ path, change, current, access, isGuessed }: Assessment): Promise<void> {
+  async #learn({ path, change, current, access }: Assessment): Promise<void> {
     const { committer, context } = this.#session
     const shared = this.#paths.get(path)
     const use = useOf(access)
@@ -185,9 +183,6 @@ export class SharedPaths<C extends FilledCommand> {
     const { first } = shared
     const isKnown = first !== undefined && first.access.use !== 'unknown'
     const others = context.uses.get(path) ?? (isKnown ? useOf(first.access) : use)
-    // A new log looks overwritten by the commands that found it missing, and appended to by the later ones.
-    if (isGuessed && context.writers.has(path) && others !== use && ![others, use].includes('read'))
-      return void context.uses.set(path, 'appended')
     const mayHaveHeader = use === 'appended' && first?.access.emptiness === 'checked' && access.emptiness === undefined
     context.uses.set(path, others === use && !mayHaveHeader ? use : 'read')
     // An append that is still deferred would end up behind the versions that follow it.
@@ -200,17 +195,15 @@ export class SharedPaths<C extends FilledCommand> {
     committer.startedByAppend(path, { key, seq: command.seq, rank: staysFirst ? HEADER_RANK : first.rank })
   }
 
-  /** Without observation it is safest to assume a read, but no outside effect is repeated for the sake of a log. */
-  async #assumedUse({ task, accesses, outsideRuns }: ObservedRun<C>, path: string, change: Change): Promise<PathUse> {
-    const { list, uses, writers } = this.#session.context
-    const evident = accesses === undefined ? redirectedUse(list, this.#code, task, path) : 'read'
-    if (evident !== undefined || outsideRuns === 0 || uses.get(path) === 'read') return evident ?? 'read'
+  /** Without observation it is safest to assume a read, but no command that has connected fails for the sake of a log. */
+  #assumedUse({ task, accesses, outsideRuns }: ObservedRun<C>, path: string, change: Change): PathUse {
+    if (accesses !== undefined) return 'read'
+    const { list, uses } = this.#session.context
+    const evident = redirectedUse(list, this.#code, task, path)
+    if (evident !== undefined) return evident
     // Whatever is written to an empty file begins with its old content.
-    if (change.kind === 'append') return change.baseSize > 0 ? 'appended' : 'overwritten'
-    if (change.kind !== 'file') return 'read'
-    const isNew = (this.#paths.get(path)?.replaced.size ?? 0) === 0 && (this.#paths.has(path) || this.#isEmpty(path))
-    if (!isNew || (await openingOf(change.content)).includes('\0')) return 'read'
-    return writers.has(path) ? 'overwritten' : (uses.get(path) ?? 'overwritten')
+    const hasGrown = change.kind === 'append' && change.baseSize > 0
+    return hasGrown && outsideRuns > 0 && uses.get(path) !== 'read' ? 'appended' : 'read'
   }
 
   #isEmpty(path: string): boolean {

@@ -8,7 +8,6 @@ import type { CommandRequest, FilledCommand } from '../types.ts'
 import { type CommandChunk, type IsolatedCommand, mapApp } from './chunks.ts'
 import { mapManifest } from './manifest.ts'
 
-
 export function isolatedCommand({ command, named }: PlannedTask, { root }: Pick<TaskList, 'root'>): IsolatedCommand {
   const directories = named
     .map(({ type, typed }) => (type === 'directory' ? typed : dirname(typed)))

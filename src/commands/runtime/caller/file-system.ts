@@ -5,6 +5,7 @@ import { errorMessage } from '../../../model/errors.ts'
 import { type DirectoryListing, refusalCode } from '../../../protocol/caller-files.ts'
 import { encodeOsString } from '../../../util/os-string.ts'
 import { tryReadText } from '../../../util/try-read.ts'
+import { secretUsedIn } from '../../shared/secrets.ts'
 import * as fuse from '../fuse/messages.ts'
 import { type FuseRequest, OPCODE } from '../fuse/messages.ts'
 import { FuseMount } from '../fuse/mount.ts'
@@ -32,10 +33,12 @@ interface Parts {
   readonly content: CallerContent
   /** a write is an obstacle; otherwise the mount is read-only */
   readonly reportsWrites: boolean
+  /** reading code that uses one of these variables is an obstacle */
+  readonly secrets: readonly string[]
   /** the process has met something that would have gone differently on the caller's machine */
   readonly onObstacle: (pid: number, obstacle: Obstacle) => void
   /** may return an old version, which only this process is to see */
-  readonly onLookup: (pid: number, path: string, isPresent: boolean) => CallerNode | undefined
+  readonly onLookup: (pid: number, path: string) => CallerNode | undefined
 }
 
 /** Answers the kernel's FUSE requests from the caller's tree. */
@@ -87,7 +90,11 @@ export class CallerFileSystem {
       case OPCODE.read: {
         const { offset, size } = fuse.parseRead(body)
         node.wasRead = true
-        return await this.#parts.content.read(node, offset, size)
+        const bytes = await this.#parts.content.read(node, offset, size)
+        const secret = secretUsedIn(bytes, this.#parts.secrets)
+        if (secret === undefined) return bytes
+        this.#parts.onObstacle(request.pid, { kind: 'secret', path: secret })
+        return EIO
       }
       case OPCODE.opendir:
         return fuse.openReply(++this.#lastHandle, false)
@@ -110,7 +117,7 @@ export class CallerFileSystem {
 
   async #lookup(pid: number, directory: CallerNode, name: string): Promise<Buffer> {
     const current = await this.#parts.tree.lookup(directory, name)
-    const node = this.#parts.onLookup(pid, join(directory.path, name), current !== undefined) ?? current
+    const node = this.#parts.onLookup(pid, join(directory.path, name)) ?? current
     if (node === undefined) return fuse.entryReply()
     // a socket or FIFO leads to a process on the caller's machine
     if (![fs.S_IFDIR, fs.S_IFREG, fs.S_IFLNK].includes(node.type)) throw new Error('ENXIO')

@@ -2,7 +2,6 @@ import { mkdirSync, mkdtempSync, rmdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { CallerContent } from './content.ts'
 import { CallerFileSystem } from './file-system.ts'
-import { OwnPrograms } from './own-programs.ts'
 import { type SlotWatch, watchesOf } from './slot-watch.ts'
 import type { CallerSource } from './source.ts'
 import { type CallerNode, CallerTree, type RefreshScope, TreeChanges } from './tree.ts'
@@ -14,6 +13,8 @@ const POLL_MS = { min: 2000, max: 30_000 } as const
 export interface RootOptions {
   /** see `CallerFileSystem` */
   readonly reportsWrites: boolean
+  /** likewise; default: none */
+  readonly secrets?: readonly string[]
   /** see `CallerTree` */
   readonly own: ReadonlyMap<string, string | null>
 }
@@ -29,7 +30,6 @@ export interface RootOptions {
 export class CallerRoot {
   readonly tree: CallerTree
   readonly content: CallerContent
-  readonly ownPrograms = new OwnPrograms()
   /** by the process id of each slot's launcher */
   readonly watches = new Map<number, SlotWatch>()
   readonly #fileSystem: CallerFileSystem
@@ -53,7 +53,7 @@ export class CallerRoot {
     return root
   }
 
-  private constructor(path: string, { reportsWrites, own }: RootOptions) {
+  private constructor(path: string, { reportsWrites, secrets = [], own }: RootOptions) {
     const source = (): CallerSource => {
       if (this.#source === undefined) throw new Error('the job has ended')
       return this.#source
@@ -64,11 +64,9 @@ export class CallerRoot {
       tree: this.tree,
       content: this.content,
       reportsWrites,
+      secrets,
       onObstacle: (pid, obstacle) => watchesOf(pid, this.watches).forEach(watch => watch.report(obstacle)),
-      onLookup: (pid, looked, isPresent) => {
-        this.ownPrograms.recordLookup(looked, isPresent)
-        return this.#versionIfStale(pid, looked)
-      }
+      onLookup: (pid, looked) => this.#versionIfStale(pid, looked)
     })
   }
 

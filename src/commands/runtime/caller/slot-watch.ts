@@ -7,7 +7,8 @@ import type { CallerNode, TreeChanges } from './tree.ts'
 /** Why an attempt on another machine may not have the result that it has on the caller's. */
 export interface Obstacle {
   /** `write`: of a persistent process, outside the directories whose changes are recorded */
-  readonly kind: 'withheld' | 'socket' | 'changed' | 'write' | 'failed'
+  readonly kind: 'withheld' | 'secret' | 'socket' | 'changed' | 'write' | 'failed'
+  /** for a secret: its name */
   readonly path: string
   readonly message?: string
 }

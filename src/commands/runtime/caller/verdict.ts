@@ -34,8 +34,6 @@ export function withIllegalInstructionTrap(argv: readonly string[]): readonly st
 interface Attempt {
   readonly obstacle: Obstacle | undefined
   readonly exitCode: number
-  /** what it printed, if it failed or complained of something missing */
-  readonly errors: string | undefined
   /** see `Assignment` */
   readonly hasCaller?: boolean | undefined
 }
@@ -56,7 +54,7 @@ export class CallerVerdicts {
   }
 
   /** Returns undefined if the outcome counts. */
-  judge({ obstacle, exitCode, errors, hasCaller }: Attempt): Move | undefined {
+  judge({ obstacle, exitCode, hasCaller }: Attempt): Move | undefined {
     const { root } = this.#caller
     if (root.mount.isClosed) return this.#giveUp('its FUSE mount has ended')
     if (obstacle?.kind === 'changed' && ++this.#staleRuns <= MAX_STALE_RUNS) {
@@ -65,9 +63,8 @@ export class CallerVerdicts {
     }
     this.#staleRuns = 0
     if (obstacle !== undefined) return { cause: observedFailure(obstacle), next: 'report' }
-    if (exitCode === ENDED_BY_SIGILL && hasCaller === true) return { cause: ILLEGAL_INSTRUCTION, next: 'report' }
-    const program = errors === undefined ? undefined : root.ownPrograms.blamedBy(errors, exitCode)
-    return program === undefined ? undefined : this.#giveUp(`a command needs ${program}, which only that machine has`)
+    const mayMove = exitCode === ENDED_BY_SIGILL && hasCaller === true
+    return mayMove ? { cause: ILLEGAL_INSTRUCTION, next: 'report' } : undefined
   }
 
   #giveUp(why: string): Move {
@@ -82,12 +79,18 @@ export class CallerVerdicts {
 export function observedFailure({ kind, path, message = '' }: Obstacle): CommandFailure {
   const problems = {
     withheld: `needs ${path}, which is not shared with other machines`,
+    secret: `may use the secret $${path}, which is not sent to other machines`,
     socket: `needs ${path}, which is a socket or FIFO of this machine`,
     changed: `needs ${path}, which changed while it ran`,
     write: `writes ${path}, which is outside the project`,
     failed: `needs ${path}, which could not be fetched (${message})`
   }
-  const advice = kind === 'withheld' ? 'share it with --basefile or NIGHTSHIFT_BASEFILES' : undefined
+  const advices: Partial<Record<Obstacle['kind'], string>> = {
+    withheld:
+      'share it with --basefile or NIGHTSHIFT_BASEFILES, or all but credentials with --share all or NIGHTSHIFT_SHARE=all',
+    secret: `send it with --env ${path} or NIGHTSHIFT_ENV=${path}`
+  }
+  const advice = advices[kind]
   const remedy = advice === undefined ? START_WORKER : `${advice}, or ${START_WORKER}`
   return { code: 'NEEDS_CALLER', message: `it ${problems[kind]}`, remedy, advice }
 }

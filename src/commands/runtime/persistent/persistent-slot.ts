@@ -1,7 +1,7 @@
 import { mkdtempSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { isWithin, tryLstat } from '../../../fs/entries.ts'
-import { MISSING_FILE, type PathAccess } from '../../../model/command.ts'
+import type { PathAccess } from '../../../model/command.ts'
 import type { RunGate } from '../../../model/task.ts'
 import { gpuSelection } from '../../../runtime/gpus/injection.ts'
 import type { GpuLease, GpuPool } from '../../../runtime/gpus/pool.ts'
@@ -10,6 +10,7 @@ import { CallerVerdicts } from '../caller/verdict.ts'
 import { ChangeSet } from '../change-set.ts'
 import { type CheckpointedFiles, copyFiles, placeFiles } from '../checkpoints/state.ts'
 import { type AttemptOutcome, captureOutput, type CommandAttempt, voidOutcome } from '../slot.ts'
+import { readIfSmall, SecretUse } from '../secret-use.ts'
 import { envAssignments, type SlotContext, SlotView } from '../slot-view.ts'
 import { listNames, listTree, portableVersion, removeEntry } from '../../shared/tree.ts'
 import type { View } from '../view.ts'
@@ -25,7 +26,7 @@ export const SANDBOX_STATE_DIRECTORY = '/nightshift-checkpoints'
 /** What OpenMP and semaphores keep for as long as a process lives. */
 const PROCESS_FILE = /^\/dev\/shm\/(__KMP_REGISTERED_LIB|sem\.)/
 
-/** `rerun`: the process has asked for a restart. `afresh`: its checkpoint or a stale file has made its replies void. */
+/** `rerun`: the request needs a new process. `afresh`: its checkpoint or a stale file has made its replies void. */
 type RequestOutcome = AttemptOutcome | 'rerun' | 'afresh'
 
 interface Warm {
@@ -105,7 +106,17 @@ export class PersistentSlot {
 
   async #run(attempt: CommandAttempt, batch: CallBatch): Promise<RequestOutcome> {
     const { content, signal, gate, memory, checkpoints } = attempt
-    const { output, print } = captureOutput(attempt)
+    const secrets = new SecretUse(this.#context.env)
+    if (secrets.isPossible) secrets.inCode(Buffer.from(batch.data, 'base64'))
+    if (secrets.failure !== undefined) return voidOutcome({ startedAt: Date.now(), wallMs: 0 }, secrets.failure)
+    const { output, print } = captureOutput(attempt, secrets)
+    const valuePath = (hash: string): string | undefined => {
+      const path = batch.valuePath(hash)
+      if (secrets.isPossible && path !== undefined) secrets.inCode(readIfSmall(path))
+      // Without its value, the process is killed before it can use the placeholder.
+      return secrets.failure === undefined ? path : undefined
+    }
+    const repliesBefore = batch.replies.count
     const stateDir = this.#stateDir ?? ''
     const earlier = this.#warm
     // first, because the process must be alive when it gets the request
@@ -113,7 +124,7 @@ export class PersistentSlot {
     const { process, view, dir } = await this.#usableProcess(attempt, batch, this.#warm !== earlier)
     const [startedAt, begunAt] = [Date.now(), performance.now()]
     const start = async (inner: RunGate): Promise<BatchEnd> =>
-      await process.request(batch, { signal, gate: inner, memory, onOutput: print })
+      await process.request({ ...batch, valuePath }, { signal, gate: inner, memory, onOutput: print })
     const state = (): CheckpointedFiles => ({ files: listTree(stateDir, ''), outputs: view.written() })
     const ending = await (checkpoints === undefined
       ? start(gate)
@@ -129,6 +140,15 @@ export class PersistentSlot {
         }))
     if (ending === 'restart') return 'rerun'
     const { paths, last, ...end } = ending
+    // What earlier calls have left in the interpreter counts against the limit, so the call gets a fresh one.
+    // Only in place does the request go on from that call.
+    const followsOthers = this.#context.viewKind === 'in-place' && batch.replies.count > repliesBefore
+    if (end.failure?.code === 'MEMORY_EXCEEDED' && (process === earlier?.process || followsOthers)) return 'rerun'
+    secrets.inWrittenFiles(() => view.written())
+    if (secrets.failure !== undefined) {
+      content.discard()
+      return voidOutcome({ startedAt, wallMs: performance.now() - begunAt }, secrets.failure)
+    }
     const caller = view instanceof CallerView ? view : undefined
     const hasFailed = end.error !== undefined || end.failure?.code === 'PROCESS_EXITED'
     if (hasFailed && caller?.obstacle === undefined && checkpoints?.checkpointer.blamesCheckpoint() === true)
@@ -136,9 +156,7 @@ export class PersistentSlot {
     const wallMs = performance.now() - begunAt
     const changeSet = new ChangeSet(this.#context.spec.cwd, [], content)
     if (end.failure === undefined) await view.collect(changeSet)
-    const errors = `${output.stderr.tail}${end.error ?? ''}`
-    const complaint = MISSING_FILE.test(errors) ? errors : undefined
-    const verdict = this.#verdicts?.judge({ obstacle: caller?.obstacle, exitCode: end.exitCode, errors: complaint })
+    const verdict = this.#verdicts?.judge({ obstacle: caller?.obstacle, exitCode: end.exitCode })
     if (verdict !== undefined) {
       content.discard()
       signal.throwIfAborted()

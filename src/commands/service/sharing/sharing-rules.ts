@@ -1,6 +1,6 @@
 import { constants } from 'node:fs'
 import { homedir } from 'node:os'
-import { basename, delimiter, dirname, isAbsolute, join, resolve } from 'node:path'
+import { basename, delimiter, dirname, join, resolve } from 'node:path'
 import type { Ignore } from 'ignore'
 import { isWithin } from '../../../fs/entries.ts'
 import { isEnvironment, readIgnoreRules } from '../../../fs/project.ts'
@@ -11,9 +11,12 @@ import type { JobDirectories } from '../../../protocol/commands.ts'
 import { lineage } from '../../shared/tree.ts'
 import { BoundedMap } from '../../../util/bounded-map.ts'
 import { hasCredentialName, READABLE_BY_OTHERS } from './credentials.ts'
+import { installationOf, programPaths } from './programs.ts'
 
 /** Like the home and its parents, these may be owner-only by convention, whatever they hold. */
 const CONVENTIONALLY_PRIVATE = ['.cache', '.local', '.local/share']
+/** Programs look below these for their settings. Only one that is there makes a command move. */
+const SEARCHED_IN_HOME = ['.config', '.local/share']
 const SYSTEM = /^\/(usr|s?bin|lib\w*|etc|opt|nix|snap|var\/cache\/fontconfig|var\/lib\/texmf)(\/|$)/
 /** Mount points, and where the C library looks for the services of a machine. */
 const ALWAYS_PASSED = ['/proc', '/sys', '/dev', '/var/run/nscd', '/run/systemd', '/var/lib/sss/pipes', '/var/cache']
@@ -51,6 +54,8 @@ export class SharingRules {
   readonly #basefiles = new Set<string>()
   readonly #named = new Set<string>()
   readonly #required = new Set<string>()
+  /** those of the environments whose programs commands name */
+  readonly #namedBins = new Set<string>()
   /** directories and symlinks that lead to something shared */
   readonly #onTheWay = new Set<string>()
   readonly #conventional: ReadonlySet<string>
@@ -66,11 +71,13 @@ export class SharingRules {
     this.#isNarrow = sharingOf(env) === 'project'
     this.#state = hidden
     const home = CONVENTIONALLY_PRIVATE.map(path => join(this.#home, path))
+    const searched = SEARCHED_IN_HOME.map(path => join(this.#home, path))
     this.#conventional = new Set([...lineage(this.#home), ...home, ...temporary, ...caches])
-    for (const path of [cwd, env['PWD'] ?? cwd, ...recorded, ...temporary, ...caches, ...ALWAYS_PASSED])
+    for (const path of [cwd, env['PWD'] ?? cwd, ...recorded, ...temporary, ...caches, ...searched, ...ALWAYS_PASSED])
       this.#allowWayTo(resolve(cwd, path))
     for (const path of basefilesOf(spec)) this.#add(this.#basefiles, path)
-    this.addNamed([...programDirectories(spec), ...(spec.persistent === undefined ? [] : (spec.writable ?? []))])
+    this.#addPrograms(programPaths(spec, this.#home))
+    if (spec.persistent !== undefined) this.addNamed(spec.writable ?? [])
     this.root = {
       path: '/',
       isWithheld: this.#isNarrow,
@@ -92,7 +99,15 @@ export class SharingRules {
       if ([this.#home, this.#cwd].some(inner => isWithin(inner, [real]))) continue
       this.#add(this.#named, path)
       if (areRequired && !isWithin(real, this.#state)) this.#add(this.#required, path)
+      const bin = dirname(path)
+      if (basename(bin) !== 'bin' || this.#namedBins.has(bin) || !isEnvironment(dirname(bin))) continue
+      this.#namedBins.add(bin)
+      this.#addPrograms(installationOf(bin, this.#home))
     }
+  }
+
+  #addPrograms(paths: readonly string[]): void {
+    this.addNamed(paths.filter(path => !SYSTEM.test(path)))
   }
 
   standingOf(parent: Standing, name: string, mode: number): Standing {
@@ -155,17 +170,6 @@ export class SharingRules {
     if (this.#onTheWay.has(path)) return
     for (const step of lineage(path)) this.#onTheWay.add(step).add(join(realLocation(dirname(step)), basename(step)))
   }
-}
-
-/** The directories on PATH, with the whole of a venv or conda environment and the Python that it is based on. */
-function programDirectories({ env, python, persistent }: CommandJobSpec): string[] {
-  const programs = [python?.executable, persistent?.argv[0]].flatMap(path => (path === undefined ? [] : dirname(path)))
-  return [...(env['PATH'] ?? '').split(delimiter), ...programs]
-    .filter(path => isAbsolute(path) && !SYSTEM.test(path))
-    .flatMap(bin =>
-      isEnvironment(dirname(bin)) ? [dirname(bin), dirname(dirname(realLocation(join(bin, 'python'))))] : [bin]
-    )
-    .filter(path => !SYSTEM.test(path))
 }
 
 /** The absolute paths that the user shares, whatever they are. */
