@@ -1,9 +1,10 @@
 // `map --test` runs two commands several times on this machine, and finds out how their results can be checked.
 import { randomBytes } from 'node:crypto'
-import { readFile } from 'node:fs/promises'
+import { readFile, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { checkSentFiles } from '../../commands/client/exposure-checks.ts'
 import { batchIntoChunks, readParts } from '../../commands/client/isolated/chunks.ts'
+import { failureAdvice } from '../../commands/client/isolated/failure-advice.ts'
 import { imageOf } from '../../commands/client/isolated/manifest.ts'
 import { isolatedCommand, requestedApp } from '../../commands/client/isolated/requested-app.ts'
 import { parseExitRecords } from '../../commands/client/isolated/result-log.ts'
@@ -15,9 +16,11 @@ import { appMemoryMiB } from '../../coordinator/scheduling/task.ts'
 import { sandboxFile } from '../../data/blocks/block-directory.ts'
 import { removeDirectory } from '../../fs/remove-tree.ts'
 import { createScratchDirectory } from '../../fs/scratch-directory.ts'
+import { STDERR, STDOUT } from '../../model/command-results.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { importedImagesIfAvailable } from '../../sdk/imported-images.ts'
 import { openBlockSandbox } from '../../sdk/local/block-sandbox.ts'
+import { outputsOf } from '../../sdk/local/command-settings.ts'
 import { type TestRunner, testCommands } from '../../sdk/local/command-test.ts'
 import { withRunComparer } from '../../sdk/local/compare-runs.ts'
 import { withHashes } from '../../sdk/local/determinism.ts'
@@ -28,6 +31,7 @@ import { TERMINAL } from '../terminal.ts'
 import { untilInterrupted } from '../wait-controller.ts'
 import type { MapOptions } from './options.ts'
 import type { MapWords } from './request.ts'
+import { returnNames } from './returned-files.ts'
 import { reportTest } from './test-report.ts'
 
 const TIMEOUT_S = 86_400
@@ -62,6 +66,8 @@ export async function testMap(
     }
   )
   const scratch = await createScratchDirectory(join(cacheDirectory(), 'tried'))
+  /** of each command's first run */
+  const written = new Map<number, readonly string[]>()
   let runs = 0
   const run: TestRunner = async (chunk, variant) => {
     const { parts = [], bytes = 0 } = chunks[chunk] ?? {}
@@ -76,11 +82,17 @@ export async function testMap(
     const text = async (name: string): Promise<string> =>
       await readFile(join(dir, `${chunk}/.nightshift`, name), 'utf8')
     const [{ exitCode = 0 } = {}] = parseExitRecords(await text('ends'))
-    if ((request.okCodes ?? [0]).includes(exitCode)) return { dir, files: await withHashes(dir, files) }
+    if ((request.okCodes ?? [0]).includes(exitCode)) {
+      const kept = { dir, files: await withHashes(dir, files) }
+      if (!written.has(chunk)) written.set(chunk, outputsOf(kept))
+      return kept
+    }
     const cause = errorLine((await text('err')).replace(token, ''))
+    const file = join(dir, `${chunk}/.nightshift/err`)
+    const advice = await failureAdvice(request, commands[chunk] as MappedCommand, [{ file, start: 0, size: (await stat(file)).size }])
     throw failed(
       `command ${label} exited with ${exitCode}${cause === '' ? '' : `: ${cause}`}`,
-      'send the files that it misses with --basefile; if that code means success, name all such codes in --ok-codes'
+      advice ?? 'send the files that it misses with --basefile; if that code means success, name all such codes in --ok-codes'
     )
   }
   try {
@@ -93,7 +105,12 @@ export async function testMap(
     const verdict = await withRunComparer(sandbox.through, signal, async compare =>
       testCommands(app.block.manifest, given, tested, { run, compare, say, signal })
     )
-    return reportTest(verdict, words, options)
+    const unnamed = commands.map(({ args }, i) => {
+      const known = [STDOUT, STDERR, ...(tested[i]?.named ?? [])]
+      return { args, files: written.get(i)?.filter(file => !known.includes(file)) ?? [] }
+    })
+    const returned = options.overwrite === true ? [] : returnNames(request.template, unnamed)
+    return reportTest(verdict, returned, words, options)
   } finally {
     await sandbox.close().finally(async () => await removeDirectory(scratch))
   }

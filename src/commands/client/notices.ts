@@ -43,7 +43,7 @@ const TEXTS = {
   notRemoved: (files: string) => `did not remove ${files}, which has content that the removing command did not see`,
   undeclared: (files: string) =>
     `${files} went to ${FROM_OTHERS}/, as the command does not name such files; ` +
-    'if you trust the machines and the image, --overwrite puts them among yours',
+    '--return NAME puts a file among yours, and --overwrite all of them, if you trust the machines and the image',
   replacedUndeclared: (files: string) => `an untrusted result replaced ${files} of an earlier call`,
   autoLoaded: (files: string) =>
     `${files} left out: other programs load such files, so they are accepted only from your own machines, ` +

@@ -19,16 +19,32 @@ export function unmatchedGlobs(
   return globs.filter(glob => !paths.some(globTest(translate(glob))))
 }
 
+/** The names of a command's values, with and without their extensions; the longest first. */
+function stemsOf(inputs: readonly string[]): string[] {
+  const stems = inputs.flatMap(input => [nameOf(input), nameOf(input).replace(/\.[^.]*$/, '')])
+  return stems.filter(Boolean).sort((a, b) => b.length - a.length)
+}
+
+/** Whether a file's name ends in a type, and not in the name of its command's input, as `tree.g1` of `g1.phy` does. */
+export function hasOwnExtension(file: string, inputs: readonly string[]): boolean {
+  const glob = globOf(file)
+  const isOfInput = (input: string): boolean => {
+    const stem = nameOf(input).replace(/(?<=.)\.[^.]*$/, '')
+    // A single letter is in many a type by chance.
+    return stem !== '' && (glob === `*.${stem}` || (!/^[a-z]$/i.test(stem) && (file.endsWith(stem) || glob.includes(stem))))
+  }
+  return glob.startsWith('*.') && !inputs.some(isOfInput)
+}
+
 /**
  * The widest glob for the likes of `file` in other chunks that matches none of `others`.
  * @param inputs the values of its command, which other commands have other ones in place of
  */
 export function narrowGlob(file: string, others: readonly string[], inputs: readonly string[] = []): string {
   if (file === STDOUT || file === STDERR) return file
-  const stems = inputs.flatMap(input => [nameOf(input), nameOf(input).replace(/\.[^.]*$/, '')]).filter(Boolean)
+  const stems = stemsOf(inputs)
   const general = (text: string): string => {
-    const stem = stems.find(one => text.includes(one))
-    const parts = stem === undefined ? [text] : text.split(stem)
+    const parts = stems.reduce((split, stem) => split.flatMap(part => part.split(stem)), [text])
     return parts
       .map(escapeGlob)
       .join('*')
@@ -36,7 +52,7 @@ export function narrowGlob(file: string, others: readonly string[], inputs: read
   }
   const name = nameOf(file)
   const suffixes = [...name.matchAll(/(?<=.)[._-]/g)].map(({ index }) => `*${general(name.slice(index))}`).reverse()
-  const widest = globOf(file).startsWith('*.') ? [globOf(file)] : []
+  const widest = hasOwnExtension(file, inputs) ? [globOf(file)] : []
   const byName = stems.some(stem => name.includes(stem)) ? [general(name)] : [...suffixes.slice(1), general(name)]
   const candidates = [...widest, ...byName, general(file), escapeGlob(name)]
   return candidates.find(glob => !others.some(other => other !== file && globTest(glob)(other))) ?? escapeGlob(file)

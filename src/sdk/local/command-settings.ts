@@ -1,7 +1,7 @@
 // Finds the settings under which the runs of `map` commands on this machine count as equal.
 import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
-import { globTest, narrowGlob } from '../../data/compare/globs.ts'
+import { globTest, hasOwnExtension, narrowGlob } from '../../data/compare/globs.ts'
 import { comparedFileTest, ruleFinder } from '../../data/compare/rules.ts'
 import { fileBytes } from '../../fs/read-file.ts'
 import type { Manifest } from '../../model/block.ts'
@@ -122,7 +122,8 @@ export class SettingsSearch {
     const isLog = file === STDERR ? this.#given.check === undefined : isNamedLikeLog(file) && isDispensable
     const { glob: byExtension = '', rule } = proposedRule(found) ?? {}
     const own = narrowGlob(file, files, inputs)
-    const glob = dropsLines(found) || file === STDOUT || file === STDERR ? own : byExtension
+    const isOfAll = this.#samples.every(sample => outputsOf(sample.baseline).some(globTest(byExtension || '*')))
+    const glob = !dropsLines(found) && hasOwnExtension(file, inputs) && isOfAll ? byExtension : own
     const isRounding = found.noise?.every(({ relative = 0 }) => relative <= MAX_RELATIVE_NOISE) !== false
     const wider = rule && isRounding && !isLog ? widened(this.#rules[glob] ?? {}, rule) : undefined
     const difference = { ...found, file }

@@ -201,6 +201,13 @@ describe('the command runner', () => {
     expect(await runCommands(failsOnce, { tries: 3 })).toMatchObject({ exitCodes: [0], files: [{ t: '2\n3\n' }] })
   })
 
+  it('names the interpreter that a script lacks', async () => {
+    await writeUserFile('bin/align', '#! /missing/shell -e\n')
+    await chmod(join(home, 'bin/align'), 0o755)
+    const { errors } = await runCommands([line('true|align >out')])
+    expect(errors).toEqual([expect.stringMatching(/align is a script for \/missing\/shell\b/)])
+  })
+
   it('returns a modified input regardless of its mtime', async () => {
     await writeUserFile('a', 'old')
     const { files } = await runCommands(await commandsOn(['a'], ['printf new >b; touch -r {} b; mv b {}']))

@@ -173,7 +173,11 @@ it.each([
   ['meta_rome.csv', ['series_rome.csv'], ['in/rome.txt'], 'meta_*.csv'],
   ['meta/rome.csv', ['data/rome.csv'], ['rome'], 'meta/*.csv'],
   ['genes/a.phy.iqtree', ['genes/a.phy.log'], ['genes/a.phy'], '*.iqtree'],
-  ['rome_out', [], ['rome'], '*_out']
+  ['rome_out', [], ['rome'], '*_out'],
+  ['best.g1', [], ['g1.phy'], 'best.*'],
+  ['best.s1.vb', [], ['in/s1.vb.phy'], 'best.*'],
+  ['rome_big_out', [], ['rome', 'big'], '*_*_out'],
+  ['a.dat', [], ['a'], '*.dat']
 ])('selects the likes of %s, and none of %s', (file, others, inputs, glob) => {
   expect(narrowGlob(file, others, inputs)).toBe(glob)
 })

@@ -168,6 +168,25 @@ start_afresh() {
   try=1 step=stage
 }
 
+# A shell says "not found" of a script whose interpreter is missing.
+name_interpreters() (
+  set -f
+  IFS="$IFS|;&()"
+  # shellcheck disable=SC2048
+  for word in $*; do
+    path=$(command -v -- "$word")
+    if [ ! -f "$path" ] || [ ! -x "$path" ]; then continue; fi
+    read -r first <"$path"
+    case $first in '#!'*) ;; *) continue ;; esac
+    # shellcheck disable=SC2086
+    set -- ${first#??}
+    [ "${1##*/}" != env ] || shift
+    case $1 in -*) continue ;; esac
+    command -v "$1" >/dev/null && { [ "$1" = "${1##*/}" ] || [ -x "$1" ]; } && continue
+    echo "nightshift: $word is a script for $1, which was not found"
+  done 2>/dev/null
+)
+
 # run SEQ WORD...: the next command. A line with the token ends the output of each attempt.
 run() {
   export PARALLEL_SEQ="$1"
@@ -191,6 +210,7 @@ run() {
     start=$time
     if [ -n "$live" ]; then show "$@"; else launch "$@" >>"$meta/out" 2>>"$meta/err"; fi
     code=$?
+    case $code in 126 | 127) name_interpreters "$@" >>"$meta/err" ;; esac
     [ -z "$state" ] || end_part
     # The checkpoint may be at fault, and a run without interruption would not have failed.
     if [ "$step" = resume ] && ! succeeded && [ ! -e "$top/afresh" ]; then
