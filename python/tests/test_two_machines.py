@@ -19,7 +19,10 @@ def snapshot(desktop: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("NIGHTSHIFT_SHARE", "snapshot")
 
 
-def test_another_machine_sees_the_callers_files_as_they_are_now(desktop: Machine, tmp_path: Path) -> None:
+def test_another_machine_sees_the_callers_files_as_they_are_now(
+    desktop: Machine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("NIGHTSHIFT_SHARE", "all")
     write(Path.home() / ".rates.ini", "[tax]\nrate = 20")
     write(tmp_path / "project/.gitignore", "local_settings.py")
     write(tmp_path / "project/local_settings.py", "RATE = 21")
@@ -57,6 +60,26 @@ def test_calls_that_write_files_keep_their_interpreter(desktop: Machine, tmp_pat
             print(*pool.submit(lambda: (os.path.exists("out/0"), open("out/1").read())).result())
         """
     assert run_script(tmp_path / "project", script) == "1 new new new\nFalse edited\n"
+
+
+def test_another_machine_gets_no_secret_and_nothing_outside_the_project(
+    desktop: Machine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("API_TOKEN", "real")
+    write(Path.home() / "taxes.txt", "private")
+    script = """
+        import os, pathlib, nightshift
+        def outcome(call):
+            with nightshift.Executor(1, placement="remote") as pool:
+                future = pool.submit(call)
+                return future.exception().code if future.exception() else future.result()
+        print(outcome(lambda: 1 + 1))
+        print(outcome(lambda: len(os.environ["API_TOKEN"])))
+        print(outcome(lambda: (pathlib.Path.home() / "taxes.txt").read_text()))
+        os.environ["NIGHTSHIFT_ENV"] = "API_TOKEN"
+        print(outcome(lambda: os.environ["API_TOKEN"]))
+    """
+    assert output_of(tmp_path / "project", script).split() == ["2", "NEEDS_CALLER", "NEEDS_CALLER", "real"]
 
 
 def test_no_write_or_credential_goes_missing_in_silence(desktop: Machine, tmp_path: Path) -> None:

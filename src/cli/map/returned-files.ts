@@ -14,7 +14,10 @@ const MODIFIERS = ['', '.', '/', '/.', '//']
 const MAX_CANDIDATES = 500
 
 /** A name that no replacement string explains for all of the commands is left out. */
-export function returnNames(template: Pick<CommandTemplate, 'words' | 'mark'>, tested: readonly TestedOutputs[]): string[] {
+export function returnNames(
+  template: Pick<CommandTemplate, 'words' | 'mark'>,
+  tested: readonly TestedOutputs[]
+): string[] {
   const [first] = tested
   if (first === undefined) return []
   const filled = (name: string, args: Arguments): string => normalize(fillWord(name, args, template).join('\0'))

@@ -18,10 +18,18 @@ const MAX_LISTED_FILES = 30
  * Prints what `map --test` found, with the line alone on standard output. Returns the exit code.
  * @param returned the outputs that the line has to name
  */
-export function reportTest({ files, settings, problem }: TestVerdict, returned: readonly string[], words: MapWords, options: MapOptions): number {
+export function reportTest(
+  { files, settings, problem }: TestVerdict,
+  returned: readonly string[],
+  words: MapWords,
+  options: MapOptions
+): number {
   // equal bytes are the default
   const isPlain = settings?.compare === undefined && settings?.determinism === 'bitwise'
-  const added = settings && [...optionsOf(isPlain ? { check: settings.check } : settings), ...returned.flatMap(name => ['--return', name])]
+  const added = settings && [
+    ...optionsOf(isPlain ? { check: settings.check } : settings),
+    ...returned.flatMap(name => ['--return', name])
+  ]
   const line = added && lineWith(words, added, options.tolerance === 0 && !isPlain)
   const error = problem === undefined ? undefined : cannotRepeat(problem)
   if (options.output === 'json') {

@@ -89,10 +89,13 @@ export async function testMap(
     }
     const cause = errorLine((await text('err')).replace(token, ''))
     const file = join(dir, `${chunk}/.nightshift/err`)
-    const advice = await failureAdvice(request, commands[chunk] as MappedCommand, [{ file, start: 0, size: (await stat(file)).size }])
+    const advice = await failureAdvice(request, commands[chunk] as MappedCommand, [
+      { file, start: 0, size: (await stat(file)).size }
+    ])
     throw failed(
       `command ${label} exited with ${exitCode}${cause === '' ? '' : `: ${cause}`}`,
-      advice ?? 'send the files that it misses with --basefile; if that code means success, name all such codes in --ok-codes'
+      advice ??
+        'send the files that it misses with --basefile; if that code means success, name all such codes in --ok-codes'
     )
   }
   try {

@@ -115,7 +115,7 @@ async function isolation(): Promise<Finding> {
   if (problem === undefined) {
     const text = 'apps run in a bubblewrap sandbox'
     if ((await bubblewrapFeatures()).unshareNet) return ok('ISOLATION', text)
-    const limits = 'commands of "map" can use the network, and apps without network access have no loopback'
+    const limits = '"map --no-network" is refused, and apps without network access have no loopback'
     return note('ISOLATION', `${text}, but without network namespaces: ${limits}`, NETWORK_NAMESPACE_REMEDY)
   }
   const { cause, remedy } = problem

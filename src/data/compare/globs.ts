@@ -31,7 +31,9 @@ export function hasOwnExtension(file: string, inputs: readonly string[]): boolea
   const isOfInput = (input: string): boolean => {
     const stem = nameOf(input).replace(/(?<=.)\.[^.]*$/, '')
     // A single letter is in many a type by chance.
-    return stem !== '' && (glob === `*.${stem}` || (!/^[a-z]$/i.test(stem) && (file.endsWith(stem) || glob.includes(stem))))
+    return (
+      stem !== '' && (glob === `*.${stem}` || (!/^[a-z]$/i.test(stem) && (file.endsWith(stem) || glob.includes(stem))))
+    )
   }
   return glob.startsWith('*.') && !inputs.some(isOfInput)
 }

@@ -46,7 +46,7 @@ describe('in the slow tier', () => {
 
   it('applies an edit once across retries and resumes', async () => {
     await expectOutput(
-      `seq 3 >t; map 'sed -i 1d {}; wc -l <{}; [ -e f ] || { touch f; false; }' ::: t
+      `seq 3 >t; map --retries 2 'sed -i 1d {}; wc -l <{}; [ -e f ] || { touch f; false; }' ::: t
       seq 3 >a; map --overwrite sed -i 1d ::: a b
       seq 3 >b; map --resume-failed --overwrite sed -i 1d ::: a b; echo $(cat a b)`,
       2,
@@ -65,13 +65,13 @@ describe('in the slow tier', () => {
     expect(stderr).toContain('--write')
   })
 
-  it('allows the network when every input is a URL', async () => {
+  it('allows the network unless it is turned off', async () => {
     await expectOutput(
       `node -e 'http.createServer((q, a) => a.end(q.url)).listen(0, "127.0.0.1", function () { console.log("" + this.address().port) })' >../port &
       await '[ -s ../port ]'; url=http://127.0.0.1:$(cat ../port)
       echo 'console.log(await (await fetch(process.argv[2])).text())' >get.mjs
-      map node get.mjs ::: $url/a
-      map --retries 1 node get.mjs $url/{} ::: b; echo $?; kill $!`,
+      map node get.mjs $url/{} ::: a
+      map --no-network node get.mjs ::: $url/b; echo $?; kill $!`,
       '/a',
       3
     )

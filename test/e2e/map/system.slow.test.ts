@@ -38,15 +38,15 @@ describe.runIf(process.getuid?.() === 0)('map', () => {
     const server = machines.start(`exec node -e '${sshServer(machines.path('../program/node_modules/ssh2'))}'`)
     onTestFinished(() => void server.kill())
     const url = `ssh://127.0.0.1:${Number(String(await once(server.stdout ?? server, 'data')))}`
-    const script = `nightshift map --network "ssh ${url} echo {} && git clone -q ${url}$HOME/origin {}" ::: copy
+    const script = `nightshift map "ssh ${url} echo {} && git clone -q ${url}$HOME/origin {}" ::: copy
       git -C copy log --format=%s`
     expect(await machines.output(script, { cwd: 'ssh' })).toBe('copy\nfirst\n')
   })
 
-  it('does not advise --network after a local git pull, or rerun for a file name', async () => {
+  it('does not blame --no-network after a local git pull, or rerun for a file name', async () => {
     const script = `git init -q a; git -C a -c user.name=a -c user.email=a@example.org commit -qm 1 --allow-empty
       git init -q b; touch indexdev.html
-      nightshift map --output json 'git -C b pull -q ../a; gzip -kv {}' ::: indexdev.html 2>&1`
+      nightshift map --no-network --output json 'git -C b pull -q ../a; gzip -kv {}' ::: indexdev.html 2>&1`
     expect(JSON.parse(await machines.output(script, { cwd: 'git' }))).toMatchObject({ succeeded: 1, notices: [] })
   })
 

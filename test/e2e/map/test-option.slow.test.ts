@@ -32,7 +32,9 @@ it('allows rounding in the file that another CPU changes, and in no other', asyn
 })
 
 it('proposes a rule that fits every input, and returns the files that the line does not name', async () => {
-  const { options } = await tested('[ -n "$GLIBC_TUNABLES" ] && d=7 || d=3; n={}; echo $n,1.0000000$d >tree.$n; echo $n >info_$n')
+  const { options } = await tested(
+    '[ -n "$GLIBC_TUNABLES" ] && d=7 || d=3; n={}; echo $n,1.0000000$d >tree.$n; echo $n >info_$n'
+  )
   const rules = '{"*":{"tolerance":0},"tree.*":{"rounding":true}}'
   expect(options).toEqual(['--determinism', 'fuzzy', '--compare', rules, '--return', 'info_{}', '--return', 'tree.{}'])
 })
