@@ -79,7 +79,7 @@ def test_another_machine_gets_no_secret_and_nothing_outside_the_project(
         os.environ["NIGHTSHIFT_ENV"] = "API_TOKEN"
         print(outcome(lambda: os.environ["API_TOKEN"]))
     """
-    assert output_of(tmp_path / "project", script).split() == ["2", "NEEDS_CALLER", "NEEDS_CALLER", "real"]
+    assert run_script(tmp_path / "project", script).split() == ["2", "NEEDS_CALLER", "NEEDS_CALLER", "real"]
 
 
 def test_no_write_or_credential_goes_missing_in_silence(desktop: Machine, tmp_path: Path) -> None:

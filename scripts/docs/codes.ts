@@ -26,7 +26,7 @@ const COMMAND_FAILURES: Record<
     'Check what it has done there, then use `--resume-failed`.'
   ],
   WRITE_REFUSED: [
-    'It exited with 0, but had tried to write outside its writable directories.',
+    'It exited with 0, but had tried to write outside its writable directories, or to change an owner.',
     'Add `--write DIR`, or use `--in-place`.'
   ],
   START_FAILED: ['The Python interpreter did not start.', 'Correct the cause that its output shows.'],

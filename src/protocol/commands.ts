@@ -100,10 +100,10 @@ export interface FileAnswer {
 
 /** What a command is about to do, and needs the scheduler's permit for. */
 export type Intent =
-  /** its first connection to a loopback address, or to anything else */
-  | { readonly kind: 'loopback' | 'outside' }
-  /** a connection to a port on which nothing listens there. It counts only if something does on the caller's machine */
-  | { readonly kind: 'loopback'; readonly unusedPort: number }
+  /** its first connection */
+  | { readonly kind: 'outside' }
+  /** on another machine, a connection to `localhost`. The answer says whether the caller's has a server on that port */
+  | { readonly kind: 'localhost'; readonly port: number }
   /** an exclusive lock, or the exclusive creation of a file */
   | { readonly kind: 'lock'; readonly path: string }
   /** the creation of a directory. It does not wait for the command that has the name, but is told so */
@@ -113,7 +113,7 @@ export type Intent =
 export interface Grant {
   /** an earlier holder of the lock or name has committed changes */
   readonly isBehind?: boolean | undefined
-  /** another command has created the directory */
+  /** another command has created the directory, or a server has the port */
   readonly isTaken?: boolean | undefined
 }
 

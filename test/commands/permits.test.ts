@@ -92,16 +92,6 @@ it('restarts one of two commands that wait for the locks of each other', () => {
 })
 
 it.each([
-  ['its first connection', [], {}, 'cancel 1'],
-  ['a later one', ['outside'], {}, 'permit 1'],
-  ['a job in which each machine has its own', [], { NIGHTSHIFT_LOCALHOST: 'worker' }, 'permit 1']
-] as const)('moves a command to the localhost of the caller, or not: %s', (_, earlier, env, answer) => {
-  const { ask } = startJob({ env })
-  for (const kind of earlier) ask(1, { kind })
-  expect(ask(1, { kind: 'loopback' })).toEqual([answer])
-})
-
-it.each([
   ['a withheld file', { exitCode: 1, failure: { code: 'NEEDS_CALLER', message: '', remedy: '' } }],
   ['a file that a snapshot lacks', { exitCode: 0, missesFile: true }],
   ['a program that a snapshot lacks', { exitCode: 127 }]

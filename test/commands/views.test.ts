@@ -1,4 +1,4 @@
-import { chmodSync, mkdtempSync, readdirSync, readFileSync, realpathSync, rmdirSync, writeFileSync } from 'node:fs'
+import { chmodSync, mkdtempSync, readdirSync, readFileSync, realpathSync, rmdirSync, truncateSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, describe, expect, it, onTestFinished } from 'vitest'
@@ -72,6 +72,13 @@ it('gives a command in a copy the real /tmp', async () => {
   writeFileSync(existing, 'real')
   expect(await run(`cat ${existing}; echo x >${existing}`)).toMatchObject({ stdout: { data: btoa('real') } })
   expect(readFileSync(existing, 'utf8')).toBe('x\n')
+})
+
+it('refuses a directory that is too large to copy, rather than show a part of it', async () => {
+  const { cwd, run } = await openSlot('copy', 'directory')
+  writeFileSync(join(cwd, 'large'), '')
+  truncateSync(join(cwd, 'large'), 2 ** 30)
+  await expect(run('true')).rejects.toThrow(cwd)
 })
 
 describe('an overlay that outlasts commands which only add files', () => {

@@ -1,9 +1,6 @@
 import type { JobClient } from '../../sdk/client/jobs-api.ts'
 import { backupRemovals } from '../../fs/operations.ts'
-import type { CommandCapacity } from '../../model/command.ts'
 import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
-import { abortable } from '../../util/deadline.ts'
-import { FileFinder } from './template/file-finder.ts'
 import { CommandJob } from './command-job.ts'
 import { Committer } from './committer.ts'
 import { HiddenBackups, releaseAbandonedBackups } from './hidden-backups.ts'
@@ -49,8 +46,8 @@ export async function commandMode(
 async function takesCommandJobs(client: JobClient): Promise<boolean> {
   if (client.isElsewhere) return false
   try {
-    const { machines, unsupported } = await client.get<CommandCapacity>('/v1/computing/commands/capacity')
-    return machines.length > 0 || unsupported.length === 0
+    await client.get('/v1/computing/commands/capacity')
+    return true
   } catch (error) {
     // The route is closed to API keys.
     if (asNightshiftError(error).code === 'NS_E_FORBIDDEN') return false
@@ -328,7 +325,7 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
       !allowsUntrustedWorkers(this.#request) &&
       !client.isElsewhere
     )
-      session.events.onNotice?.(`${trust === 'local' ? 'with --trust local' : 'on these nodes'} ${ISOLATED_NOTICE}`)
+      session.events.onNotice?.(`${trust === 'local' ? 'with --trust local' : 'with an API key'} ${ISOLATED_NOTICE}`)
     const adoptsAll = this.#request.resume !== undefined && !this.#journal.isShared
     const earlier = [...this.#journal.unfinishedJobs.values()].filter(
       ({ owner }) => adoptsAll || owner === this.#journal.job.id
@@ -342,33 +339,11 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
     }
     if (isIsolated) return
     const job = new CommandJob(client, this.#request, session, tasks, this.total)
-    const reading = this.#takeMore(session, job)
-    await job.run().catch(async (error: unknown) => {
-      const { code, message } = asNightshiftError(error)
-      if (code !== 'NS_E_PLATFORM' || job.wasAccepted || this.#request.isChained === true) throw error
-      await abortable(reading, session.signal)
-      const request = this.#asIsolated()
-      if (request === undefined) throw error
-      session.events.onNotice?.(`${message}, so ${ISOLATED_NOTICE}`)
-      await (await openChunkJobs(client, request, session)).run(this.#tasks('run', 'continue'), [], new Map())
+    void this.#takeMore(session, job)
+    await job.run().catch((error: unknown) => {
+      const { code, message, remedy } = asNightshiftError(error)
+      if (code !== 'NS_E_PLATFORM' || this.#request.isChained === true) throw error
+      throw new NightshiftError(code, message, { remedy: `${remedy}; or add --isolated, where ${ISOLATED_NOTICE}` })
     })
-  }
-
-  /** The request for a coordinator that refuses a command job; undefined if it would not mean the same there. */
-  #asIsolated(): CommandRequest<C> | undefined {
-    const { root, paths, constants } = this.#list
-    const { inPlace, timeoutFactor, base = [] } = this.#request
-    if (timeoutFactor !== undefined) return undefined
-    const commands = this.#list.tasks.map(({ command }) => command)
-    const inputs = commands.flatMap(({ files }) => files)
-    if (hasCheckpoints({ commands })) return undefined
-    if (inPlace === true || [...inputs, ...base].some(({ hostPath }) => !root.contains(hostPath))) return undefined
-    const finder = new FileFinder(root.path, true)
-    const named = [...constants].flatMap(path => finder.below(root.display(paths.get(path)?.typed ?? path)) ?? [])
-    return {
-      ...this.#request,
-      commands,
-      base: [...new Map([...base, ...named].map(file => [file.path, file])).values()]
-    }
   }
 }

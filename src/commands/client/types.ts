@@ -9,8 +9,7 @@ export const SHELL = '\0shell'
  * How commands see the caller's files.
  * - `transaction`: a copy-on-write view of the directory, on the user's own machines; changes are committed once.
  * - `in-place`: the real directory, without a sandbox or retries.
- * - `isolated`: an empty directory with the declared files only. For untrusted workers, images, remote coordinators
- *   and coordinators without command tasks.
+ * - `isolated`: an empty directory with the declared files only. For untrusted workers, images and remote coordinators.
  */
 export type CommandMode = 'transaction' | 'in-place' | 'isolated'
 

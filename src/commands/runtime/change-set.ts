@@ -38,7 +38,6 @@ export interface ObservedChanges {
 /** Builds the change set of one attempt from the paths that a view found touched. */
 export class ChangeSet {
   readonly changes: PathChange[] = []
-  readonly notes: string[] = []
   readonly discarded: string[] = []
   /** the command has found nothing at these paths, whatever other commands have committed there since */
   readonly newDirectories: ReadonlySet<string>

@@ -22,8 +22,8 @@ import {
 } from '../shared/tree.ts'
 import { type CommandInputs, MAX_VIEW_AGE_MS, type View, type ViewLayout } from './view.ts'
 
-/** Beyond these limits the caller's files appear as symlinks, unless the command names them. */
-const MAX_COPIED_ENTRIES = 2000
+/** Each slot copies the directory, and each command scans the copy. */
+const MAX_COPIED_ENTRIES = 10_000
 const MAX_COPIED_BYTES = 256 * 1024 * 1024
 const NEVER_COPIED = ['.git', 'node_modules']
 
@@ -41,7 +41,6 @@ export class CopyView implements View {
   /** prefix under which commands reach the originals; also identifies placeholder symlinks */
   readonly #realPrefix: string
   #baseline: Map<string, SourcedEntry> | undefined
-  #isPartial = false
   #listedAt = 0
 
   constructor(layout: ViewLayout, dir: string, isSandboxed: boolean) {
@@ -138,11 +137,6 @@ export class CopyView implements View {
       if (stats.isDirectory() && staged.has(path)) staged.delete(path)
       else this.#copy.remove(path)
     }
-    if (this.#isPartial)
-      changes.notes.push(
-        `the directory has over ${MAX_COPIED_ENTRIES} files or ${MAX_COPIED_BYTES / 2 ** 20} MiB, so some files that ` +
-          'the command does not name appeared as symlinks; name them with --basefile, or use --in-place'
-      )
   }
 
   get #mountPoints(): readonly string[] {
@@ -165,7 +159,6 @@ export class CopyView implements View {
     ]
   }
 
-  /** Breadth first, so that the limits cut off what is deepest. */
   #listBaseline(): Map<string, SourcedEntry> {
     const { cwd, recorded } = this.#layout
     const baseline = new Map<string, SourcedEntry>()
@@ -179,8 +172,12 @@ export class CopyView implements View {
       if (stats === undefined || entry === undefined || !baseline.has(path)) continue
       if (NEVER_COPIED.includes(basename(path)) || (entry.kind !== 'symlink' && !hasAccess(path, constants.R_OK)))
         continue
-      if (seen.add(path).size > MAX_COPIED_ENTRIES || bytes + stats.size > MAX_COPIED_BYTES) this.#isPartial = true
-      else if (entry.kind !== 'directory') {
+      if (seen.add(path).size > MAX_COPIED_ENTRIES || bytes + stats.size > MAX_COPIED_BYTES)
+        throw new Error(
+          `without an overlay, commands need a copy of ${cwd}, which has over ${MAX_COPIED_ENTRIES} files or ` +
+            `${MAX_COPIED_BYTES / 2 ** 20} MiB`
+        )
+      if (entry.kind !== 'directory') {
         bytes += stats.size
         baseline.set(path, entry)
       } else if (!isEnvironment(path)) {

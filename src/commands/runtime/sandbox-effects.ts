@@ -2,7 +2,7 @@
 import { constants, statfsSync, statSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { isWithin, tryStat } from '../../fs/entries.ts'
-import { type CommandFailure, type CommandJobSpec, localhostOf } from '../../model/command.ts'
+import { type CommandFailure, type CommandJobSpec } from '../../model/command.ts'
 import { isHidden } from '../../model/paths.ts'
 import { hasAccess, lineage } from '../shared/tree.ts'
 import type { ObservedFile } from './observer/file-accesses.ts'
@@ -19,6 +19,7 @@ const NETWORK_ERROR =
   /Network is unreachable|Could not resolve|name resolution|Connection refused|(Couldn't|Failed to) connect|EAI_AGAIN/i
 const OVERLAY_ERROR = /[Ii]nvalid cross-device link|[Vv]alue too large for defined data type|\b(EXDEV|EOVERFLOW)\b/
 const READ_ONLY_ERROR = /Read-only file system/i
+const INTERRUPTED_ERROR = /Interrupted system call|\bEINTR\b/
 const OWNERSHIP_ERROR = /\b(chgrp|chown|setfacl)\b.*Invalid argument/
 /** Counters of /proc/net/snmp that grow when a connection or a name lookup fails. */
 const FAILED_CONNECTIONS = new Set(['OutNoRoutes', 'AttemptFails', 'NoPorts'])
@@ -56,25 +57,31 @@ export function stagingFailure(
   }
 }
 
-/**
- * Fails a command that has exited with 0 though the sandbox has refused a write that a shell would have allowed.
- * Programs do without their histories and settings, so a hidden path counts only if the command has complained.
- */
-export function refusedWrite(
+/** Fails a command that has exited with 0, though the sandbox has refused it something that a shell would have allowed. */
+export function ignoredRefusal(
   { kind }: OpenView,
   { caller }: ViewLayout,
-  { refusedWrites }: Observation,
+  { refusedWrites, wasInterrupted }: Observation,
   { exitCode }: Exit,
   errors: string
 ): CommandFailure | undefined {
-  if (kind === 'in-place' || exitCode !== 0) return undefined
-  const isAllowed = (path: string): boolean => hasAccess(tryStat(path) ? path : dirname(path), constants.W_OK)
-  const matters = (path: string): boolean => !isHidden(path.slice(1)) || READ_ONLY_ERROR.test(errors)
-  const path = refusedWrites.find(refused => matters(refused) && (caller !== undefined || isAllowed(refused)))
-  if (path === undefined) return undefined
-  const advice = `add --write ${dirname(path)}, or use --in-place`
-  const message = `it tried to write ${path}, which is outside the directories that it may write to`
-  // Only the caller's machine can tell whether the write would have been allowed.
+  if (exitCode !== 0) return undefined
+  if (wasInterrupted && INTERRUPTED_ERROR.test(errors))
+    return { code: 'SANDBOX_CRASHED', message: 'a signal made an observed call fail', remedy: 'set NIGHTSHIFT_OBSERVE=off' }
+  if (kind !== 'overlay' && kind !== 'copy') return undefined
+  if (OWNERSHIP_ERROR.test(errors))
+    return { code: 'WRITE_REFUSED', message: 'it tried to change an owner, group or ACL', remedy: 'use --in-place' }
+  const hasComplained = READ_ONLY_ERROR.test(errors)
+  // Programs do without their histories and settings.
+  const matters = (path: string): boolean => hasComplained || !isHidden(path.slice(1))
+  // Only the caller's machine can tell whether a write would have been allowed.
+  const isAllowed = (path: string): boolean =>
+    caller !== undefined || hasAccess(tryStat(path) === undefined ? dirname(path) : path, constants.W_OK)
+  const path = refusedWrites.find(refused => matters(refused) && isAllowed(refused))
+  const isUnobserved = hasComplained && refusedWrites.length === 0
+  if (path === undefined && !isUnobserved) return undefined
+  const advice = `add --write ${path === undefined ? 'DIR' : dirname(path)}, or use --in-place`
+  const message = `it tried to change ${path ?? 'a file'} outside the directories that it may write to`
   return { code: caller === undefined ? 'WRITE_REFUSED' : 'NEEDS_CALLER', message, remedy: advice, advice }
 }
 
@@ -114,8 +121,8 @@ export function hasMetOverlayLimit(
 /** Remedies for errors that the sandbox may have caused. */
 export async function sandboxHints(
   { view, kind, isObserved }: OpenView,
-  { layout: { network }, spec }: SlotContext,
-  { wantedNetwork, wasInterrupted, usedOtherLocalhost, missedDirectories }: Observation,
+  { layout: { network } }: SlotContext,
+  { wantedNetwork, wasInterrupted, missedDirectories }: Observation,
   exitCode: number,
   errors: string
 ): Promise<string[]> {
@@ -124,10 +131,6 @@ export async function sandboxHints(
     hints.push(
       'a signal interrupted a call that map was observing, which fails with "Interrupted system call" in a program ' +
         'that does not repeat it; NIGHTSHIFT_OBSERVE=off prevents that'
-    )
-  if (usedOtherLocalhost && localhostOf(spec.env) === 'caller')
-    hints.push(
-      "commands that had already connected to something stayed on another machine, and used that one's localhost"
     )
   const [missed] = missedDirectories
   if (missed !== undefined && exitCode !== 0)

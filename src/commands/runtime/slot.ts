@@ -5,13 +5,13 @@ import type { LogStream, RunGate, Variables } from '../../model/task.ts'
 import { abortable } from '../../util/deadline.ts'
 import { isLogFile } from '../shared/log-files.ts'
 import { CallerView } from './caller/caller-view.ts'
-import { CallerVerdicts, type Move, NEEDS_COPY, withIllegalInstructionTrap } from './caller/verdict.ts'
+import { CallerVerdicts, type Move, NEEDS_COPY, NEEDS_LOCALHOST, withIllegalInstructionTrap } from './caller/verdict.ts'
 import { ChangeSet } from './change-set.ts'
 import type { Checkpointer } from './checkpoints/checkpointer.ts'
 import { type CapturedOutput, type CheckpointedFiles, placeFiles, stateSelector } from './checkpoints/state.ts'
 import { Observation, type Permits } from './observer/observation.ts'
 import { NO_CONTENT, OutputCapture, type ResultContent } from './result-content.ts'
-import { hasMetOverlayLimit, refusedWrite, sandboxHints, stagingFailure } from './sandbox-effects.ts'
+import { hasMetOverlayLimit, ignoredRefusal, sandboxHints, stagingFailure } from './sandbox-effects.ts'
 import { SecretUse } from './secret-use.ts'
 import { envAssignments, type OpenView, type SlotContext, SlotView } from './slot-view.ts'
 import { type Exit, supervise, type Supervision } from './supervise.ts'
@@ -116,7 +116,7 @@ export class Slot {
     if (attempt.stdin !== undefined) await writeFile(join(dir, 'stdin'), attempt.stdin())
     const hasHeldLock = this.#restarts.some(({ needsNewView, wasInterrupted }) => needsNewView && !wasInterrupted)
     const observation = (this.#observation = new Observation(open, this.#context.layout, attempt.permits, !hasHeldLock))
-    if (!open.isObserved && spec.network !== false) await abortable(observation.connect('outside'), signal)
+    if (!open.isObserved && spec.network !== false) await abortable(observation.connect(), signal)
     for (const path of this.#restarts.flatMap(({ missedDirectories }) => [...missedDirectories])) {
       view.launcher.send(['try_mkdir', view.pathPrefix + path])
       observation.claims.set(path, 'lost')
@@ -154,7 +154,8 @@ export class Slot {
     const ended = withOkCodes(exit, spec.okCodes)
     observation.hasEnded = true
     this.#context.tracesReads ||= observation.isPinned
-    const hasFailed = ended.exitCode !== 0 && ended.failure === undefined && !observation.needsNewView
+    const wasKilled = observation.needsNewView || observation.needsLocalhost
+    const hasFailed = ended.exitCode !== 0 && ended.failure === undefined && !wasKilled
     const mayHaveFailedOfIt = hasFailed && observation.wasInterrupted
     this.#context.hasSignals ||= mayHaveFailedOfIt
     // As in `[ -d out ] || mkdir out`. The next run finds these directories from its start.
@@ -162,7 +163,7 @@ export class Slot {
     const hasLostRace = hasFailed && !observation.missedDirectories.isSubsetOf(known)
     if (observation.needsNewView || ((mayHaveFailedOfIt || hasLostRace) && !observation.isPinned)) return 'rerun'
     secrets.inWrittenFiles(() => view.written())
-    const checked = failedWith(ended, ended.failure ?? secrets.failure)
+    const checked = failedWith(ended, observation.needsLocalhost ? NEEDS_LOCALHOST : (ended.failure ?? secrets.failure))
     return await this.#conclude(open, attempt, { ended: checked, output, observation })
   }
 
@@ -179,7 +180,7 @@ export class Slot {
     const failure =
       ended.failure ??
       stagingFailure(open, spec, ended, errors) ??
-      refusedWrite(open, layout, observation, ended, errors)
+      ignoredRefusal(open, layout, observation, ended, errors)
     const exit = failedWith(ended, failure)
     const needsCopy = open.kind === 'overlay' && hasMetOverlayLimit(exit, errors, observation.files, layout)
     const obstacle = (): CallerView['obstacle'] => (view instanceof CallerView ? view.obstacle : undefined)
@@ -204,8 +205,7 @@ export class Slot {
     const { changes } = changeSet
     const lost = exit.failure === undefined ? undefined : await keepLogs(view.written(), attempt.env, changeSet)
     const discarded = lost && firstFiles(lost, spec.cwd)
-    const hints = await sandboxHints(open, this.#context, observation, exit.exitCode, errors)
-    const notes = [...changeSet.notes, ...hints]
+    const notes = await sandboxHints(open, this.#context, observation, exit.exitCode, errors)
     const { stdout, stderr } = output
     const observed = {
       fileAccesses: changeSet.accesses,

@@ -39,6 +39,8 @@ export interface ViewLayout extends LauncherOptions {
   /** the same, but writable */
   readonly writableMounts?: ReadonlyMap<string, string> | undefined
   readonly network: boolean
+  /** this is another machine, and commands mean the caller's `localhost` */
+  readonly lacksLocalhost?: boolean
   /** sockets that stay reachable through an overlay */
   readonly sockets?: readonly string[]
   /** each command must see what the client has committed before it starts */

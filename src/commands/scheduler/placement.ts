@@ -66,13 +66,12 @@ export function queueDepth({ slots, meanMs }: JobMachine, spec: CommandJobSpec):
  * @param active includes `machine`, and has the caller's first
  */
 export function isEligibleFor(
-  { command, failedOn, needsCaller, usesLoopback }: CommandTask,
+  { command, failedOn, needsCaller }: CommandTask,
   machine: JobMachine,
   active: readonly JobMachine[]
 ): boolean {
   if (machine.assigned.has(command.seq)) return false
   if (needsCaller) return machine.isLocal
-  if (usesLoopback && failedOn === undefined) return machine.isLocal
   if (failedOn === undefined) return command.rerun === undefined || machine.isLocal || active[0]?.isLocal !== true
   const untried = active.find(other => !failedOn.has(other))
   if (untried !== undefined && failedOn.has(machine)) return false

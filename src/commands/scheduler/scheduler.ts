@@ -282,8 +282,6 @@ export class CommandScheduler {
     const local = this.machines.filter(({ isLocal, state }) => isLocal && state === 'ready')
     if (this.#callerSeenAt === undefined || local.some(({ slots }) => slots.size > 0)) this.#callerSeenAt = now
     if (now - this.#callerSeenAt < MAX_CALLER_ABSENCE_MS) return
-    if (local.every(({ dropped }) => dropped !== undefined))
-      for (const task of this.#job.queue.requeued) task.usesLoopback = false
     const unconfirmed = this.#job.queue.requeued.filter(
       ({ needsCaller, bestFailure }) =>
         needsCaller &&

@@ -37,10 +37,8 @@ export class CommandTask {
   failedAttempt = 0
   /** the failure to report if no attempt succeeds */
   bestFailure: { readonly result: CommandResult; readonly rank: number } | undefined
-  /** it needs a withheld file, or is a request that went wrong on another machine */
+  /** it needs something that only the caller's machine has, or is a request that went wrong on another machine */
   needsCaller = false
-  /** it has tried to connect to `localhost` on another machine */
-  usesLoopback = false
   /** the holder whose run may have had outside effects */
   actingOn: JobMachine | undefined
   /** its latest run began while the job ran one command at a time */

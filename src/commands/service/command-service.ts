@@ -17,7 +17,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { jobEnded } from '../../model/states.ts'
 import { newJobId } from '../../model/task.ts'
 import { shortPeer } from '../../model/labels.ts'
-import type { ChannelToWorker, Intent } from '../../protocol/commands.ts'
+import type { ChannelToWorker } from '../../protocol/commands.ts'
 import { isOfEndedProcess, releaseBackups } from '../shared/backups.ts'
 import { listenersOn } from '../shared/listeners.ts'
 import { removeEntry } from '../shared/tree.ts'
@@ -94,9 +94,10 @@ export class CommandService {
         onChange: (channel, link) => this.#jobs.forEach(({ job }) => job.syncWorker(channel, link)),
         onMessage: (channel, message, payload) => {
           if (message.type === 'orphaned') this.#closeIfOver(channel, message.jobId)
-          else if (message.type === 'intent' && reachesNobody(message.intent))
-            channel.send({ type: 'permit', jobId: message.jobId, seq: message.seq, id: message.id })
-          else this.#jobs.get(message.jobId)?.job.handle(channel, message, payload)
+          else if (message.type === 'intent' && message.intent.kind === 'localhost') {
+            const { jobId, seq, id } = message
+            channel.send({ type: 'permit', jobId, seq, id, isTaken: mayHaveServer(message.intent.port) })
+          } else this.#jobs.get(message.jobId)?.job.handle(channel, message, payload)
         }
       }
     )
@@ -112,7 +113,7 @@ export class CommandService {
     return { machines, unsupported: this.#links.unsupported }
   }
 
-  /** @throws NS_E_PLATFORM if the commands have to be submitted as an ordinary job */
+  /** @throws NS_E_PLATFORM if no own worker can run commands in the caller's directory */
   async create(given: CommandJobSpec, resumption: JobResumption = {}): Promise<CreatedCommandJob> {
     checkPersistentSpec(given)
     const [spec, { machines, unsupported }] = await Promise.all([resolveDirectories(given), this.capacity()])
@@ -300,7 +301,7 @@ export class CommandService {
   }
 }
 
-/** Whether a connection to `localhost` finds a server on neither machine, and so has no effect. Only Linux tells. */
-function reachesNobody(intent: Intent): boolean {
-  return 'unusedPort' in intent && process.platform === 'linux' && listenersOn(intent.unusedPort).length === 0
+/** Only Linux tells that a port is free. */
+function mayHaveServer(port: number): boolean {
+  return process.platform !== 'linux' || listenersOn(port).length > 0
 }

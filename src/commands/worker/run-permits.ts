@@ -24,7 +24,7 @@ export class RunPermits implements Permits {
 
   get hasActedOutside(): boolean {
     return [...this.#requests.values()].some(
-      ({ intent, isGranted }) => isGranted && !('path' in intent) && !('unusedPort' in intent)
+      ({ intent, isGranted }) => isGranted && intent.kind === 'outside'
     )
   }
 

@@ -16,7 +16,7 @@ import { StagingArea } from '../runtime/staging-area.ts'
 import type { CallerAccess } from '../runtime/view.ts'
 import { JobVenv } from '../python-env/job-venv.ts'
 import type { PythonProvision } from '../python-env/provide.ts'
-import type { CommandJobSpec } from '../../model/command.ts'
+import { type CommandJobSpec, localhostOf } from '../../model/command.ts'
 import { errorMessage } from '../../model/errors.ts'
 import { parseBlockKey } from '../../protocol/caller-files.ts'
 import type {
@@ -247,6 +247,7 @@ export class WorkerJob {
       snapshot,
       caller: view?.caller,
       network: wantsNetwork,
+      lacksLocalhost: !isLocal && localhostOf(spec.env) === 'caller',
       seesCommits: spec.lockstep === true,
       niceness: host.state.owner.rules?.nice ?? 0
     }

@@ -251,6 +251,15 @@ describe('a file that several commands change', () => {
     expect(sh('echo * $(tar tf all.tar)')).toBe('a all.tar b c a b c\n')
   })
 
+  it('is removed by a command that has found it', async () => {
+    const gate = join(sharedDirectory(), 'committed')
+    const files = { 'go.sh': `[ $1 = 2 ] || exec touch made; until [ -e ${gate} ]; do sleep 0.1; done; rm made` }
+    const { map, tree, cwd } = await project(files, { command: 'sh go.sh', values: [1, 2], jobs: 2, overwrite: true })
+    const committed = until(async () => existsSync(join(cwd, 'made')))
+    const [{ failed }] = await Promise.all([map(), committed.then(() => writeFileSync(gate, ''))])
+    expect([failed, tree()]).toEqual([0, files])
+  })
+
   it('is taken by only one of the commands that move it', async () => {
     const files = {
       'in/a': '',

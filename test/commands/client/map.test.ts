@@ -255,13 +255,14 @@ it('keeps the time of a new or replaced symlink', async () => {
   }
 })
 
-it('isolates the commands where the coordinator cannot see their directory', async () => {
+it('isolates the commands only if asked, though the coordinator cannot see their directory', async () => {
   const files = { 'up.sh': 'tr a-z A-Z <$1', a: 'a', b: 'b', 'a.log': '0', 'out/keep': '' }
   const { map, tree } = await project(files, { command: 'sh up.sh {} >out/{}; printf 1 >>{}.log', files: ['?'] })
   vi.spyOn(Nightshift.prototype, 'post').mockRejectedValueOnce(
     new NightshiftError('NS_E_PLATFORM', 'no such directory')
   )
-  expect(await map()).toMatchObject({ succeeded: 2, notices: [expect.stringContaining('isolated')] })
+  await expect(map()).rejects.toMatchObject({ code: 'NS_E_PLATFORM', remedy: expect.stringContaining('--isolated') })
+  expect(await map({ isolated: true, basefiles: ['up.sh'] })).toMatchObject({ succeeded: 2 })
   expect(tree()).toEqual({ ...files, 'out/a': 'A', 'out/b': 'B', 'a.log': '01', 'b.log': '1' })
 })
 

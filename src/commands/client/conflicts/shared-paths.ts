@@ -77,7 +77,10 @@ export class SharedPaths<C extends FilledCommand> {
       const current = tryLstat(path)
       const isLock = change.kind === 'file' && change.content.size === 0 && current !== undefined && this.#isEmpty(path)
       if (isLock || current?.isDirectory() === true) continue
-      const access = run.accesses?.[i] ?? { use: this.#assumedUse(run, path, change) }
+      const given = run.accesses?.[i] ?? { use: this.#assumedUse(run, path, change) }
+      // A command that removes the version that it has found comes after the one that wrote it.
+      const isSuccessor = change.kind === 'remove' && given.seen === accessStamp(current)
+      const access = isSuccessor ? { ...given, use: 'read' as const } : given
       const subject = { path, change, current, access }
       const { use } = access
       const isBlind = use === 'appended' || use === 'overwritten'

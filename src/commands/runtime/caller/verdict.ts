@@ -14,6 +14,14 @@ export const NEEDS_COPY: CommandFailure = {
   advice: 'use --in-place'
 }
 
+const OWN_LOCALHOST = 'let each machine use its own with --localhost worker'
+export const NEEDS_LOCALHOST: CommandFailure = {
+  code: 'NEEDS_CALLER',
+  message: 'it connects to localhost',
+  remedy: `${OWN_LOCALHOST}, or ${START_WORKER}`,
+  advice: OWN_LOCALHOST
+}
+
 const ENDED_BY_SIGILL = 132
 const ILLEGAL_INSTRUCTION: CommandFailure = {
   code: 'NEEDS_CALLER',

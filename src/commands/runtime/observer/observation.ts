@@ -29,8 +29,8 @@ export class Observation implements ObserverListener {
   hasEnded = false
   /** it has tried to connect to something that it cannot reach without the network */
   wantedNetwork = false
-  /** it was pinned to another machine when it connected to `localhost` */
-  usedOtherLocalhost = false
+  /** it was killed on another machine, where it would not have reached the caller's `localhost` */
+  needsLocalhost = false
   /** a signal has interrupted an observed call, which may then have failed with EINTR */
   wasInterrupted = false
   /** it was killed to start again: after an interruption, or at a lock whose last holder's changes it could not see */
@@ -42,7 +42,8 @@ export class Observation implements ObserverListener {
   readonly #startedAt = performance.now()
   /** the claims of the files that it had created before it connected */
   readonly #lateClaims: Promise<void>[] = []
-  #connection: { readonly kind: Intent['kind']; readonly permit: Promise<unknown> } | undefined
+  /** the permit of its first connection */
+  #connection: Promise<unknown> | undefined
 
   /** @param mayRestart false for a run that follows a restart at a lock, and so has held it from its start */
   constructor(open: OpenView, layout: ViewLayout, permits: Permits, mayRestart: boolean) {
@@ -62,12 +63,11 @@ export class Observation implements ObserverListener {
     return this.#open.kind === 'unsandboxed-copy' ? this.#open.view.pathPrefix : ''
   }
 
-  /** Only the first connection is asked for, so no later one can move the command. */
-  async connect(kind: 'loopback' | 'outside'): Promise<void> {
+  /** Only the first connection is asked for. */
+  async connect(): Promise<void> {
     await Promise.all(this.#lateClaims)
     if (this.needsNewView) return
-    this.#connection ??= { kind, permit: this.#permits.ask({ kind }) }
-    await this.#connection.permit
+    await (this.#connection ??= this.#permits.ask({ kind: 'outside' }))
   }
 
   /** Takes over the files of a checkpoint. One whose use was not observed may have been read. */
@@ -79,7 +79,7 @@ export class Observation implements ObserverListener {
     if (this.needsNewView) return
     const path = subject.startsWith(this.#pathPrefix) ? subject.slice(this.#pathPrefix.length) : subject
     const resume = (answer: boolean | void): void => {
-      if (id !== '0' && !this.needsNewView) this.#open.view.launcher.send(['resume', id, Number(answer === true)])
+      if (id !== '0' && !this.needsNewView && !this.needsLocalhost) this.#open.view.launcher.send(['resume', id, Number(answer === true)])
     }
     switch (kind) {
       case 'connect':
@@ -118,22 +118,20 @@ export class Observation implements ObserverListener {
 
   /** Resolves with whether further connections to this address need no question. */
   async #onConnect(address: Buffer, [pid, program = '', ...ownSockets]: readonly string[]): Promise<boolean> {
-    const { network, caller, snapshot } = this.#layout
+    const { network, lacksLocalhost } = this.#layout
     const destination = destinationOf(address, network)
     const port = portOf(address) ?? 0
-    const isElsewhere = destination === 'loopback' && (caller ?? snapshot) !== undefined
+    const isElsewhere = destination === 'loopback' && lacksLocalhost === true
     const mayBeOwn = destination !== 'outside' && ownSockets.length > 0
     const listeners = isElsewhere || mayBeOwn ? listenersOn(port, pid) : []
     if (listeners.some(inode => ownSockets.includes(inode))) return true
     if (destination === undefined) this.wantedNetwork ||= wantsNetwork(address, program)
-    else if (isElsewhere && listeners.length === 0 && this.#connection === undefined) {
-      // This reaches nobody here. The command may be waiting for a server of its own, or for one of the caller's.
-      await this.#permits.ask({ kind: 'loopback', unusedPort: port })
+    else if (isElsewhere) {
+      // If this reaches nobody on either machine, the command may be waiting for a server that is yet to start.
+      this.needsLocalhost ||= listeners.length > 0 || (await this.#permits.ask({ kind: 'localhost', port })).isTaken === true
+      if (this.needsLocalhost) this.#open.view.launcher.send(['signal', 'KILL'])
       return false
-    } else {
-      this.usedOtherLocalhost ||= isElsewhere && this.#connection?.kind === 'outside'
-      await this.connect(destination)
-    }
+    } else await this.connect()
     return true
   }
 
@@ -165,7 +163,7 @@ export class Observation implements ObserverListener {
     const { temporary, caches, writableMounts = new Map<string, string>() } = this.#layout
     const isWritable = this.#open.kind === 'unsandboxed-copy' || isWithin(path, [...temporary, ...caches])
     // A second run would append a second time.
-    if (isWritable && call.startsWith('append')) await this.connect('outside')
+    if (isWritable && call.startsWith('append')) await this.connect()
     // A program that cannot open a file for updating may do with reading it.
     if (!isWritable && call !== 'update' && !isWithin(path, [...writableMounts.values()])) this.refusedWrites.push(path)
   }

@@ -1,10 +1,11 @@
 // Finds what a job's programs consist of, so that another machine can run them with only the project shared.
-import { basename, delimiter, dirname, isAbsolute, join } from 'node:path'
+import { basename, delimiter, dirname, isAbsolute, join, resolve } from 'node:path'
 import { tryLstat, tryRealpath } from '../../../fs/entries.ts'
 import { isEnvironment } from '../../../fs/project.ts'
 import type { CommandJobSpec } from '../../../model/command.ts'
 import { tryReadText } from '../../../util/try-read.ts'
-import { listNamesIfReadable } from '../../shared/tree.ts'
+import { realLocation } from '../../../fs/rooted-dir.ts'
+import { listNamesIfReadable, readTarget } from '../../shared/tree.ts'
 
 /** Each lists directories that programs load code from. */
 const SEARCH_PATHS = [
@@ -31,12 +32,17 @@ export function programPaths({ cwd, env, python, persistent }: CommandJobSpec, h
 /** With what its symlinks lead to, as for a venv's Python or a tool of pipx. */
 export function installationOf(bin: string, home: string): string[] {
   if (OF_DISTRIBUTION.test(bin)) return []
-  const symlinks = listNamesIfReadable(bin)
-    .map(name => join(bin, name))
-    .filter(path => tryLstat(path)?.isSymbolicLink() === true)
-  const targets = symlinks.flatMap(path => tryRealpath(path) ?? [])
+  const targets = listNamesIfReadable(bin).flatMap(name => targetsOf(join(bin, name)))
   const otherBins = new Set(targets.map(dirname).filter(directory => basename(directory) === 'bin'))
   return [bin, ...targets, ...[bin, ...otherBins].flatMap(directory => around(dirname(directory), home))]
+}
+
+/** Each step of a chain of symlinks as it is spelled, since another machine has to follow all of them. */
+function targetsOf(path: string): string[] {
+  const isSound = tryLstat(path)?.isSymbolicLink() === true && tryRealpath(path) !== undefined
+  if (!isSound) return []
+  const target = resolve(realLocation(dirname(path)), readTarget(path))
+  return [target, ...targetsOf(target)]
 }
 
 function around(prefix: string, home: string): string[] {
