@@ -23,6 +23,8 @@ export interface Mount {
 
 /** A task's host directories and their mounts. */
 export interface TaskDirs {
+  /** the parent of the task's inputs, for other files that last as long as they do. Their names begin with a dot */
+  readonly dir: string
   readonly area: ResultArea
   readonly mounts: readonly Mount[]
   readonly env: Readonly<Record<string, string>>
@@ -79,6 +81,7 @@ export async function createTaskDirs(
       return exceeded ?? ((await checkpoint?.isFull()) === true ? 'checkpoint' : undefined)
     }
     return {
+      dir,
       area: { ...area, fullness },
       mounts: [
         { host: app, target: APP_DIR, writable: false },

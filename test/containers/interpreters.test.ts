@@ -41,6 +41,11 @@ describe.skipIf(CONTAINER_SKIP_REASON !== undefined)('a container with a script 
     expect(log).toBe('key\n700\n600\n')
   })
 
+  it.skipIf(HAS_ENGINE)('lets a pinned task count only its own CPUs', async () => {
+    const script = 'nproc; grep -c ^processor /proc/cpuinfo; grep -c [,-] /sys/devices/system/cpu/online; true'
+    expect((await rig.run(image, script, { cpus: 1 })).log).toBe('1\n1\n0\n')
+  })
+
   it('gives each task a fresh copy of a volume', async () => {
     const layer = await tar([{ name: 'data/rules/list', content: 'spam\n', mode: 0o600 }])
     const filled = makeImage([await busyboxLayer(), layer], { config: { Volumes: { '/data': {} } } })

@@ -16,6 +16,7 @@ import { entryCommandsOf, noteFallback } from '../entry-commands.ts'
 import type { BackendOptions, ContainerBackend, ContainerFeatures } from './backend.ts'
 import { type AppOverlay, planAppOverlay } from './app-overlay.ts'
 import { type ContainerStart, prepareStart } from './container-start.ts'
+import { cpuMounts } from './cpu-files.ts'
 import { CONTAINER_GROUP, directCommand } from './direct-sandbox.ts'
 import { DirectoryImageStore } from './directory-image-store.ts'
 import { UNPACKED_IMAGES_DIR } from './directories.ts'
@@ -214,7 +215,7 @@ export class DirectContainers implements ContainerBackend {
     image: ReadyImage,
     task: Task,
     io: TaskIo,
-    { container, dirs: { env, overlay }, start, command, gpus, spentMs }: Start
+    { container, dirs: { dir, env, overlay }, start, command, gpus, spentMs }: Start
   ): Promise<{ outcome: TaskOutcome } | { missing: string; wallMs: number }> {
     const { coresPerSlot, cores, niceness } = this.#options
     const { limits } = task
@@ -222,8 +223,9 @@ export class DirectContainers implements ContainerBackend {
       if (missingProgram(text) === undefined) io.onLog?.(stream, text)
     })
     const hasNetwork = container.network !== 'none'
+    const run = { image, start, overlay, env, command, limits, gpus, hasNetwork }
     const end = await runProgram(
-      async group => await directCommand({ image, start, overlay, env, command, limits, group, gpus, hasNetwork }),
+      async (group, cpus) => await directCommand({ ...run, group, cpuFiles: await cpuMounts(dir, cpus) }),
       {
         limits,
         processes: LIMITS.containerProcesses,

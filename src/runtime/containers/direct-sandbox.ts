@@ -3,6 +3,7 @@ import { MIB } from '../../model/units.ts'
 import type { ControlGroup } from '../programs/control-groups.ts'
 import type { ProgramCommand } from '../programs/program-run.ts'
 import { bubblewrapFor, programSandbox } from '../sandbox/bubblewrap.ts'
+import type { Mount } from '../task-dirs.ts'
 import { APP_DIR } from '../task-layout.ts'
 import { type AppOverlay, imageAppArgs } from './app-overlay.ts'
 import { SHM_BYTES, DEV_PTS, tmpBytes, VOLUME_MIB } from './container-spec.ts'
@@ -23,6 +24,8 @@ export interface DirectRun {
   readonly command: readonly string[]
   readonly limits: Limits
   readonly group: ControlGroup | undefined
+  /** see `cpuMounts` */
+  readonly cpuFiles: readonly Mount[]
   /** share the host network */
   readonly hasNetwork: boolean
   readonly gpus?: readonly GpuAccess[]
@@ -52,6 +55,7 @@ export async function directCommand(run: DirectRun): Promise<ProgramCommand> {
     ...tmpfs('/dev/shm', Math.min(SHM_BYTES, Math.floor(memory / 2))),
     ...['--tmpfs', DEV_PTS, '--remount-ro', DEV_PTS],
     ...['--tmpfs', '/extra', '--tmpfs', '/sys', '--ro-bind-try', CPUS, CPUS],
+    ...run.cpuFiles.flatMap(({ host, target }) => ['--ro-bind', host, target]),
     ...gpuBindArgs(gpus),
     ...(group?.shown ?? []).flatMap(([from, to]) => ['--ro-bind', from, to]),
     ...['--remount-ro', '/sys', '--remount-ro', '/dev', '--tmpfs', '/cache/shared', '--remount-ro', '/cache/shared'],

@@ -17,6 +17,7 @@ import { containerSpec } from './container-spec.ts'
 import type { GpuDevice, GpuPool } from '../gpus/pool.ts'
 import { SELF_TEST_CONTAINER } from './self-test.ts'
 import type { Workspace } from './workspace.ts'
+import { cpuMounts } from './cpu-files.ts'
 import { withCpus } from '../programs/cpu-affinity.ts'
 
 /** State shared by all tasks on a machine. */
@@ -215,7 +216,7 @@ class ContainerRun {
     const { workspace, labels, init } = host
     if (needsFirewall(container)) await workspace.egress?.prepare()
     const runtime = host.runtime ?? container.runtime
-    const mounts = [...start.mounts]
+    const mounts = [...start.mounts, ...(await cpuMounts(dirs.dir, cpus))]
     if (container.network === 'none') mounts.push({ host: workspace.hosts, target: '/etc/hosts', writable: false })
     if (needsFirewall(container) && runtime !== undefined && workspace.egress !== undefined)
       mounts.push({ host: workspace.egress.resolver, target: '/etc/resolv.conf', writable: false })

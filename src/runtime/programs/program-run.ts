@@ -17,7 +17,7 @@ import { removeFile } from '../../fs/remove-tree.ts'
 import type { ControlGroup, ControlGroups, GroupUsage } from './control-groups.ts'
 import { DeletedFiles, ProcessTree } from './process-tree.ts'
 import type { ProgramEnd } from './program-outcome.ts'
-import { pinnedTo, withCpus } from './cpu-affinity.ts'
+import { CAN_PIN_PROGRAMS, pinnedTo, withCpus } from './cpu-affinity.ts'
 
 export interface ProgramCommand {
   readonly file: string
@@ -76,15 +76,15 @@ const DRAIN_TIMEOUT_MS = 5000
  * @throws if the sandbox could not be created, in which case the program has not run
  */
 export async function runProgram(
-  command: (group: ControlGroup | undefined) => Promise<ProgramCommand>,
+  command: (group: ControlGroup | undefined, cpus: string | undefined) => Promise<ProgramCommand>,
   bounds: ProgramBounds
 ): Promise<ProgramEnd> {
   const { groups, limits, processes, cores, niceness } = bounds
   const memoryBytes = limits.memoryMiB * MIB
   const group = await groups?.make({ memoryBytes, cores: cores(), processes, niceness })
   try {
-    const plain = await command(group)
     return await withCpus(bounds.cpus, async cpus => {
+      const plain = await command(group, CAN_PIN_PROGRAMS ? cpus : undefined)
       const [file = '', ...args] = pinnedTo(cpus, [plain.file, ...plain.args])
       return await runIn(group, { ...plain, file, args }, bounds)
     })
