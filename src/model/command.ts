@@ -56,7 +56,7 @@ export const CommandJobSpecSchema = Type.Object(
     umask: Type.Optional(Type.Integer({ minimum: 0, maximum: 0o777 })),
     /** existing directories outside `cwd` whose changes are recorded too */
     writable: Type.Optional(Type.Array(AbsolutePath, { maxItems: LIMITS.writableDirectories })),
-    /** Commands have it unless this is false. If it is true they are expected to connect, so reads are traced at once */
+    /** commands have it unless this is false. If true, they are expected to connect, so reads are traced at once */
     network: Type.Optional(Type.Boolean()),
     /** no sandbox, no change set, and no rerun after a machine is lost */
     inPlace: Type.Optional(Type.Boolean()),

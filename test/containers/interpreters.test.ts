@@ -43,7 +43,7 @@ describe.skipIf(CONTAINER_SKIP_REASON !== undefined)('a container with a script 
 
   it.skipIf(HAS_ENGINE)('lets a pinned task count only its own CPUs', async () => {
     const script = 'nproc; grep -c ^processor /proc/cpuinfo; grep -c [,-] /sys/devices/system/cpu/online; true'
-    expect((await rig.run(image, script, { cpus: 1 })).log).toBe('1\n1\n0\n')
+    expect((await rig.run(image, script, { task: { cpus: 1 } })).log).toBe('1\n1\n0\n')
   })
 
   it('gives each task a fresh copy of a volume', async () => {

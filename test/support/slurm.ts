@@ -140,7 +140,14 @@ export class SlurmCluster {
   get #env(): NodeJS.ProcessEnv {
     const PATH = `${this.#dir}/bin:/usr/bin:/bin:/usr/sbin`
     // Its nodes may be unable to open /dev/fuse.
-    return { PATH, HOME: this.home, SLURM_CONF: join(this.#dir, 'slurm.conf'), NIGHTSHIFT_SHARE: 'snapshot', LANG: 'C.UTF-8', DOCKER_HOST: 'none' }
+    return {
+      PATH,
+      HOME: this.home,
+      SLURM_CONF: join(this.#dir, 'slurm.conf'),
+      NIGHTSHIFT_SHARE: 'snapshot',
+      LANG: 'C.UTF-8',
+      DOCKER_HOST: 'none'
+    }
   }
 
   async #boot(): Promise<void> {

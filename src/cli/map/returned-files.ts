@@ -42,8 +42,12 @@ function* spellings(
   rest: string,
   replacements: readonly { readonly string: string; readonly text: string }[]
 ): Generator<string> {
-  if (rest === '') return yield ''
-  const starts = [...replacements.filter(({ text }) => rest.startsWith(text)), { string: rest[0], text: rest[0] ?? '' }]
+  if (rest === '') {
+    yield ''
+    return
+  }
+  const literal = { string: rest.charAt(0), text: rest.charAt(0) }
+  const starts = [...replacements.filter(({ text }) => rest.startsWith(text)), literal]
   for (const { string, text } of starts)
     for (const end of spellings(rest.slice(text.length), replacements)) yield string + end
 }

@@ -49,7 +49,7 @@ const TEXTS = {
     `${files} left out: other programs load such files, so they are accepted only from your own machines, ` +
     'and from an image only with --overwrite',
   cutShort: (files: string) =>
-    `discarded ${files}, as the command was killed or refused; --in-place writes files at once, and --checkpoint saves state`
+    `discarded ${files}, as the command was stopped; --in-place writes files at once, and --checkpoint saves state`
 } as const
 
 /** "a.txt and 2 other files" */

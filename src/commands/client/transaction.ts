@@ -4,19 +4,21 @@ import { dirname, extname, resolve } from 'node:path'
 import { stampOf, tryLstat, tryStat } from '../../fs/entries.ts'
 import { lockHolder } from '../../fs/file-locks.ts'
 import { osPath } from '../../util/os-string.ts'
-import { backupName, type Operation, readRange, removal, setAttributes, withSuffix } from '../../fs/operations.ts'
+import { type Operation, readRange, removal, setAttributes, withSuffix } from '../../fs/operations.ts'
 import { isInRepositoryMetadata } from '../../fs/repository.ts'
 import { enclosingDirectory, RootedDir } from '../../fs/rooted-dir.ts'
-import { accessStamp, type FileIdentity } from '../../model/command.ts'
+import type { FileIdentity } from '../../model/command.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { isHidden } from '../../model/paths.ts'
 import { replacementMode } from '../../fs/replace-file.ts'
+import { BackupNames } from './backup-names.ts'
 import type { HiddenBackups } from './hidden-backups.ts'
 import type { DeferredWrite, Effect, Journal } from './journal.ts'
 import { FROM_OTHERS, type Notices } from './notices.ts'
 import type { PlacedFiles } from './placed-files.ts'
 import type { TaskList } from './tasks.ts'
 import type { CommandOutput } from './types.ts'
+import { RenameSources } from './rename-sources.ts'
 import { haveSameContent, keepOwnership, stage } from './staged-files.ts'
 import type { XattrCopy } from './xattrs.ts'
 
@@ -106,11 +108,10 @@ export class FileTransaction {
   readonly #removed = new Set<string>()
   /** after the rest: removals, so that a failed write loses nothing, and the modes of directories */
   readonly #last = new Map<string, Operation>()
-  /** the files that it removes, by size and time, which a renamed file keeps */
-  readonly #removedFiles = new Map<string, string>()
+  readonly #renames = new RenameSources()
   /** by path: the staged file that will be there */
   readonly #installed = new Map<string, string>()
-  #paths: ReadonlySet<string> = new Set()
+  readonly #backups: BackupNames
   /** the files that get further names */
   #linked: ReadonlySet<string> = new Set()
 
@@ -118,11 +119,12 @@ export class FileTransaction {
     this.#context = context
     this.#root = context.list.root
     this.author = author
+    this.#backups = new BackupNames(context, author, this.claimed)
   }
 
   async prepare(changes: readonly Change[]): Promise<void> {
     const written = changes.filter(({ kind }) => kind !== 'remove')
-    this.#paths = new Set(written.map(({ path }) => resolve(this.#root.path, path)))
+    for (const { path } of written) this.#backups.reserved.add(resolve(this.#root.path, path))
     this.#linked = new Set(written.flatMap(change => (change.kind === 'link' ? this.#root.locate(change.target) : [])))
     try {
       await this.#removeAll(changes.filter(({ kind }) => kind === 'remove').map(({ path }) => this.#root.locate(path)))
@@ -173,6 +175,8 @@ export class FileTransaction {
       }
       case 'directory': {
         const isNew = this.#current(path) === undefined
+        const source = isNew ? this.#renames.ofDirectory(path, modifiedMs) : undefined
+        if (source !== undefined) this.xattrCopies.push({ path: this.#root.display(source), staged: path, source })
         this.operations.push({ op: 'mkdir', path })
         this.#last.set(path, { op: 'attributes', path, mode, modifiedMs: isNew ? modifiedMs : undefined })
         this.claimed.add(path)
@@ -211,18 +215,13 @@ export class FileTransaction {
     const plain = mode ?? replacementMode(this.#current(path))
     await stage(staged, change.content, change.isExecutable === true ? plain | ((plain & 0o444) >> 2) : plain)
     setAttributes(staged, change)
-    const renamed = this.#renamedFrom(staged)
+    const renamed = this.#renames.ofFile(path, staged)
     if (renamed === undefined || fs.lstatSync(osPath(renamed)).nlink === 1 || !haveSameContent(renamed, staged))
       return await this.#install(path, staged, { isNewInode, xattrs, renamed })
     fs.unlinkSync(osPath(staged))
     fs.linkSync(osPath(renamed), osPath(staged))
     setAttributes(staged, change)
     await this.#install(path, staged, 'link')
-  }
-
-  /** The file that the command has probably renamed to this one. */
-  #renamedFrom(staged: string): string | undefined {
-    return this.#removedFiles.size === 0 ? undefined : this.#removedFiles.get(accessStamp(tryLstat(staged)))
   }
 
   /** A worker infers appends from content alone. A known use or a redirection overrides that guess. */
@@ -284,15 +283,15 @@ export class FileTransaction {
       }
       const isSuccessor = uses.get(path) === 'read' || isInRepositoryMetadata(path)
       if (!isSuccessor && !(isSequential && overwrite)) this.#notice('overwritten', path)
-      if (isUnseen || !(isSuccessor || overwrite)) backup = await this.#backupOfVersion(path, rival)
-    } else if (isUnseen) backup = await this.#backup(path, 'unseen')
-    else if (current !== undefined && isOvertaken === true) backup = await this.#backup(path, 'keptEdit')
+      if (isUnseen || !(isSuccessor || overwrite)) backup = await this.#backups.ofVersion(path, rival)
+    } else if (isUnseen) backup = await this.#backups.of(path, 'unseen')
+    else if (current !== undefined && isOvertaken === true) backup = await this.#backups.of(path, 'keptEdit')
     else if (current !== undefined && this.#needsBackup(path, current)) {
       if (!overwrite && (origin === 'untrusted' || (origin === 'isolated' && isHidden(this.#root.display(path))))) {
         this.#notice('keptBeside', path)
         return await this.#install(withSuffix(path, '.new'), staged)
       }
-      backup = await this.#backup(path)
+      backup = await this.#backups.of(path)
     } else if (current !== undefined && this.#root.display(path).startsWith(`${FROM_OTHERS}/`))
       this.#notice('replacedUndeclared', path)
     const isOutput =
@@ -305,7 +304,7 @@ export class FileTransaction {
       path,
       from: staged,
       expected: stampOf(current),
-      backup: this.#hidden(backup),
+      backup: this.#backups.hidden(backup),
       isUntrusted
     })
     this.effects.push({ path, kind: isOutput ? 'created' : 'replaced', backup })
@@ -383,15 +382,15 @@ export class FileTransaction {
         continue
       }
       for (const entry of [path, ...inside]) this.#refuseIfLocked(entry)
-      const files = [path, ...inside].flatMap(entry => {
+      const entries = [path, ...inside].flatMap(entry => {
         const info = tryLstat(entry)
-        return info?.isDirectory() === false ? { entry, info } : []
+        return info === undefined ? [] : { entry, info }
       })
-      for (const { entry, info } of files) if (info.isFile()) this.#removedFiles.set(accessStamp(info), entry)
-      const needsBackup = files.some(({ entry, info }) => this.#needsBackup(entry, info))
-      const backup = needsBackup ? await this.#backup(path) : undefined
+      for (const { entry, info } of entries) this.#renames.add(entry, info)
+      const needsBackup = entries.some(({ entry, info }) => !info.isDirectory() && this.#needsBackup(entry, info))
+      const backup = needsBackup ? await this.#backups.of(path) : undefined
       if (backup !== undefined) moved.add(path)
-      this.#last.set(path, removal(path, current, this.#hidden(backup)))
+      this.#last.set(path, removal(path, current, this.#backups.hidden(backup)))
       this.effects.push({ path, kind: 'removed', backup })
       this.#removed.add(path)
       this.claimed.add(path)
@@ -433,34 +432,6 @@ export class FileTransaction {
     if (this.author.hasFailed && this.author.origin === 'own' && list.paths.get(path)?.isTruncated === false)
       return true
     return !overwrite && !this.#isResult(path, current)
-  }
-
-  /** Returns the backup's name. A repository gets none in its metadata, where `main.old` would be a branch. */
-  async #backup(path: string, notice?: 'unseen' | 'keptEdit'): Promise<string | undefined> {
-    if (this.author.origin === 'own' && notice !== 'unseen' && isInRepositoryMetadata(path)) return undefined
-    const name = (): string => backupName(path, candidate => this.#isTaken(candidate))
-    await this.#context.sync(name())
-    const backup = name()
-    this.claimed.add(backup)
-    this.#notice(notice ?? (this.#context.overwrite ? 'keptForRetry' : 'backedUp'), path)
-    return backup
-  }
-
-  /** The backup of what another command has written has that command's number, unless that name is taken. */
-  async #backupOfVersion(path: string, writer: number): Promise<string | undefined> {
-    const backup = withSuffix(path, `.old-${writer}`)
-    await this.#context.sync(backup)
-    if (tryLstat(backup) !== undefined || this.#isTaken(backup)) return await this.#backup(path)
-    this.claimed.add(backup)
-    return backup
-  }
-
-  #isTaken(backup: string): boolean {
-    return this.claimed.has(backup) || this.#paths.has(backup) || tryLstat(this.#hidden(backup) ?? backup) !== undefined
-  }
-
-  #hidden(backup: string | undefined): string | undefined {
-    return backup && (this.#context.backups?.pathOf(backup) ?? backup)
   }
 
   /** Stages beside the target, to be on its file system and inherit the directory's group. */

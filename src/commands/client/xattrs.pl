@@ -27,6 +27,11 @@ sub attributes_of($path) {
 sub apply($path, $source, %changes) {
   my %wanted = (attributes_of($source), %changes);
   return if !%wanted;
+  if (-d $source) {
+    my %inherited = attributes_of("$source/..");
+    die "a renamed directory would lose them\n" if grep { $wanted{$_} ne ($inherited{$_} // '') } keys %wanted;
+    return;
+  }
   # Attributes need write access, and an ACL changes the mode.
   my $mode = (stat $path)[2] & 07777;
   chmod $mode | 0200, $path;

@@ -5,13 +5,16 @@ import { cachedProgramSource } from '../../util/program-files.ts'
 import { findPerl } from '../runtime/launcher.ts'
 import { SYSCALLS } from '../runtime/syscalls.ts'
 
-/** A staged file gets the ACL and extended attributes of `source`, and then those that its command has set. */
+/**
+ * A staged file gets the ACL and extended attributes of `source`, and then those that its command has set. A new
+ * directory is not staged and gets only what it inherits, so its source must have no others than its own parent.
+ */
 export interface XattrCopy extends Pick<FileIdentity, 'xattrs'> {
   readonly staged: string
   readonly source: string | undefined
 }
 
-/** Starts one process for all of them. Returns the error of each file that could not get its attributes. Needs Linux. */
+/** Starts one process for all of them. Returns the errors, by `staged`. Needs Linux. */
 export function copyXattrs(copies: readonly XattrCopy[]): ReadonlyMap<string, string> {
   const { llistxattr, lgetxattr, lsetxattr, lremovexattr } = SYSCALLS
   if (copies.length === 0 || llistxattr === undefined) return new Map()

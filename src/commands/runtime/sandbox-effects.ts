@@ -57,7 +57,7 @@ export function stagingFailure(
   }
 }
 
-/** Fails a command that has exited with 0, though the sandbox has refused it something that a shell would have allowed. */
+/** Fails a command that has exited with 0, though the sandbox has refused what a shell would have allowed. */
 export function ignoredRefusal(
   { kind }: OpenView,
   { caller }: ViewLayout,
@@ -67,7 +67,11 @@ export function ignoredRefusal(
 ): CommandFailure | undefined {
   if (exitCode !== 0) return undefined
   if (wasInterrupted && INTERRUPTED_ERROR.test(errors))
-    return { code: 'SANDBOX_CRASHED', message: 'a signal made an observed call fail', remedy: 'set NIGHTSHIFT_OBSERVE=off' }
+    return {
+      code: 'SANDBOX_CRASHED',
+      message: 'a signal made an observed call fail',
+      remedy: 'set NIGHTSHIFT_OBSERVE=off'
+    }
   if (kind !== 'overlay' && kind !== 'copy') return undefined
   if (OWNERSHIP_ERROR.test(errors))
     return { code: 'WRITE_REFUSED', message: 'it tried to change an owner, group or ACL', remedy: 'use --in-place' }

@@ -204,7 +204,8 @@ export class Slot {
     }
     const { changes } = changeSet
     const lost = exit.failure === undefined ? undefined : await keepLogs(view.written(), attempt.env, changeSet)
-    const discarded = lost && firstFiles(lost, spec.cwd)
+    // A command that moves writes its files again.
+    const discarded = lost && failure?.code !== 'NEEDS_CALLER' ? firstFiles(lost, spec.cwd) : undefined
     const notes = await sandboxHints(open, this.#context, observation, exit.exitCode, errors)
     const { stdout, stderr } = output
     const observed = {

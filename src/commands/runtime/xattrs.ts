@@ -24,7 +24,7 @@ export function parseXattrs(answer: string): ReadonlyMap<string, Xattrs> {
   return xattrs
 }
 
-/** Undefined if nothing differs. An ACL that the sandbox could not have set is inherited, and the committer copies it. */
+/** Undefined if nothing differs. An ACL that the sandbox cannot set is inherited, and the committer copies it. */
 export function changedXattrs(after: Xattrs = new Map(), before: Xattrs = new Map()): FileIdentity['xattrs'] {
   const changed = [...new Set([...after.keys(), ...before.keys()])].filter(name => {
     if (name !== ACL) return USER_XATTR.test(name) && after.get(name) !== before.get(name)

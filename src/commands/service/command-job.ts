@@ -48,12 +48,6 @@ interface JobParts {
   readonly recorder: JobRecorder
 }
 
-/** The scheduler forgets a claim once its command has been committed. */
-function withCommittedDirectory(permit: Extract<SchedulingMessage, { type: 'permit' }>): SchedulingMessage {
-  const exists = permit.claimed !== undefined && tryLstat(permit.claimed) !== undefined
-  return exists ? { ...permit, isTaken: true } : permit
-}
-
 /** One running command job: connects its scheduler to workers, the caller's files and the client. */
 export class RunningCommandJob {
   readonly spec: CommandJobSpec
@@ -425,7 +419,9 @@ export class RunningCommandJob {
     const member = this.#members.of(machine)
     // a message that was planned for an earlier connection is void
     if (member === undefined || machine.state !== 'ready') return
-    if (message.type === 'permit') return member.to.send(withCommittedDirectory(message))
+    // The scheduler forgets a claim once its command has been committed.
+    if (message.type === 'permit' && message.claimed !== undefined && tryLstat(message.claimed) !== undefined)
+      return member.to.send({ ...message, isTaken: true })
     if (machine.isLocal) return member.to.send(message)
     const failed = this.#remote.send(member, this.#secrets.withNamed(message))
     if (failed === undefined) return

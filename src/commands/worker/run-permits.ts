@@ -23,9 +23,7 @@ export class RunPermits implements Permits {
   }
 
   get hasActedOutside(): boolean {
-    return [...this.#requests.values()].some(
-      ({ intent, isGranted }) => isGranted && intent.kind === 'outside'
-    )
+    return [...this.#requests.values()].some(({ intent, isGranted }) => isGranted && intent.kind === 'outside')
   }
 
   async ask(intent: Intent): Promise<Grant> {

@@ -59,7 +59,7 @@ interface JobParts {
   readonly held: HeldResults | undefined
 }
 
-/** Without the caller's file system, nothing tells which programs a command reads. In place, no run can be taken back. */
+/** Without a view, nothing tells which programs a command reads. In place, no run can be taken back either. */
 function refuseWithoutSecrets(env: Variables, snapshot: StagingArea | undefined): void {
   const use = new SecretUse(env)
   use.inEntries([...(snapshot?.staged.values() ?? [])].map(({ entry }) => entry))

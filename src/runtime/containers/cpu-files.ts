@@ -3,7 +3,7 @@ import { basename, join } from 'node:path'
 import type { Mount } from '../task-dirs.ts'
 
 const CPU_INFO = '/proc/cpuinfo'
-/** `sysconf(_SC_NPROCESSORS_ONLN)` reads this. `possible` stays, since programs index their tables by a CPU's number. */
+/** `sysconf(_SC_NPROCESSORS_ONLN)` reads this. `possible` stays, since it bounds the numbers of CPUs. */
 const ONLINE = '/sys/devices/system/cpu/online'
 
 /**

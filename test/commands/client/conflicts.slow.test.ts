@@ -303,10 +303,11 @@ describe('a name that several commands create', () => {
 
   it('costs no rerun with mkdir -p, before or after a connection', async () => {
     const { visit, count } = await rendezvous()
-    const files = { 'go.sh': `mkdir -p a/b; ${visit}; mkdir -p c; ${meet(4)}; touch a/b/$1 c/$1` }
+    const starts = join(sharedDirectory(), 'starts')
+    const files = { 'go.sh': `echo >>${starts}; mkdir -p a/b; ${visit}; mkdir -p c; ${meet(4)}; touch a/b/$1 c/$1` }
     const { map, sh } = await project(files, { command: 'sh go.sh', values: numbers(4), jobs: 4 })
-    expect(await map()).toMatchObject({ failed: 0, notices: [], results: Array(4).fill({ tries: 1 }) })
-    expect([count(), sh('echo $(ls a/b) $(ls c)')]).toEqual([4, '1 2 3 4 1 2 3 4\n'])
+    expect(await map()).toMatchObject({ failed: 0, notices: [] })
+    expect([count(), sh(`echo $(wc -l <${starts}): $(ls a/b) $(ls c)`)]).toEqual([4, '4: 1 2 3 4 1 2 3 4\n'])
   })
 
   it('fails none of those that test for it first', async () => {
@@ -322,6 +323,13 @@ describe('what a command has in a shell', () => {
     sh('ln a b')
     expect(await map()).toMatchObject({ failed: 1, results: [{ problem: naming('--in-place') }] })
     expect(tree()).toEqual({ a: 'a', b: 'a' })
+  })
+
+  it('fails rather than drop the ACL of a renamed directory', async () => {
+    const { map, sh } = await project({ 'd/a': 'a' }, { command: 'mv {} e', values: ['d'] })
+    sh('chmod 700 d; setfacl -m u:1:rwx d')
+    expect(await map()).toMatchObject({ failed: 1, results: [{ problem: naming('--in-place') }] })
+    expect(sh('ls -A')).toBe('d\n')
   })
 
   it('fails a command that has ignored a refused write', async () => {

@@ -22,7 +22,8 @@ trap 'nightshift down > /dev/null' EXIT
 nightshift doctor --output json > ~/doctor.json || true
 echo a > input
 readlink /proc/self/ns/mnt > ~/outside
-nightshift map 'echo {} > kept; readlink /proc/self/ns/mnt' ::: inside > ~/inside 2> ~/notices
+nightshift map 'echo {} > kept; readlink /proc/self/ns/mnt' ::: inside > ~/inside
+nightshift map --no-network echo ::: offline > /dev/null 2> ~/notices || true
 nightshift job run --app probe --input input --out result > /dev/null
 cat kept result/seen`
 
@@ -48,7 +49,7 @@ it('keeps the sandbox without network namespaces, and apps stay offline', async 
     'echo 0 > /proc/sys/user/max_net_namespaces && exec setpriv --inh-caps -all --ambient-caps -all "$@"' sh`
   const { printed, isSandboxed, notices, checks } = await workOn(limit)
   expect({ printed, isSandboxed }).toEqual({ printed: 'inside\nno socket []', isSandboxed: true })
-  expect(notices).toContain('network namespaces')
+  expect(notices).toMatch(/NS_E_NOT_PLACED.*network namespaces/)
   expect(checks.find(({ code }) => code === 'ISOLATION')?.remedy).toContain('user.max_net_namespaces')
   expectSelfTests(checks)
 })

@@ -77,7 +77,7 @@ export function testAgainstParallel(cases: readonly Case[], oneLinersOn: readonl
 
   describe.each(['one machine', 'two machines'])('on %s', place => {
     const log = `~/hosts-${place.slice(0, 3)}`
-    let refusals = 0
+    const refusals: string[] = []
     if (place === 'two machines')
       beforeAll(async () => {
         await machines.joinDesktop('taskset -c 0,1')
@@ -90,7 +90,7 @@ export function testAgainstParallel(cases: readonly Case[], oneLinersOn: readonl
       it(`${given.effects.map(({ name }) => name).join('; ')}${given.failing && '; fail'}`, async () => {
         const possible = await resultsOfParallel(given)
         const actual = await run(given, `PAUSE=.5 timeout 100 nightshift map --joblog ${log} ./s ::: a b c`)
-        if (actual.code === 3 && NAMED_REFUSAL.test(actual.stderr)) return void refusals++
+        if (actual.code === 3 && NAMED_REFUSAL.test(actual.stderr)) return void refusals.push(actual.stderr)
         expect([actual.code, actual.others], actual.stderr).toEqual([given.failing ? 3 : 0, possible[0]?.others])
         for (const [i, result] of actual.ofEffects.entries())
           expect(
@@ -102,7 +102,7 @@ export function testAgainstParallel(cases: readonly Case[], oneLinersOn: readonl
     it('has used the machines, and has refused few of the scripts', async () => {
       const hosts = await machines.output(`grep -v ^Seq ${log} | cut -f2 | sort -u`)
       expect(hosts).toBe(place === 'two machines' ? 'desktop\nlaptop\n' : 'laptop\n')
-      expect(refusals).toBeLessThanOrEqual(cases.length / 4)
+      expect(refusals.length, refusals.join('\n')).toBeLessThanOrEqual(cases.length / 4)
     })
 
     if (oneLinersOn.includes(place))

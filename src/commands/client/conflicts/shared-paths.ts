@@ -198,7 +198,7 @@ export class SharedPaths<C extends FilledCommand> {
     committer.startedByAppend(path, { key, seq: command.seq, rank: staysFirst ? HEADER_RANK : first.rank })
   }
 
-  /** Without observation it is safest to assume a read, but no command that has connected fails for the sake of a log. */
+  /** Without observation it is safest to assume a read, but a command that has connected may append to a log. */
   #assumedUse({ task, accesses, outsideRuns }: ObservedRun<C>, path: string, change: Change): PathUse {
     if (accesses !== undefined) return 'read'
     const { list, uses } = this.#session.context

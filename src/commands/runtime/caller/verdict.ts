@@ -95,7 +95,7 @@ export function observedFailure({ kind, path, message = '' }: Obstacle): Command
   }
   const advices: Partial<Record<Obstacle['kind'], string>> = {
     withheld:
-      'share it with --basefile or NIGHTSHIFT_BASEFILES, or all but credentials with --share all or NIGHTSHIFT_SHARE=all',
+      'share it with --basefile or NIGHTSHIFT_BASEFILES, or most files with --share all or NIGHTSHIFT_SHARE=all',
     secret: `send it with --env ${path} or NIGHTSHIFT_ENV=${path}`
   }
   const advice = advices[kind]

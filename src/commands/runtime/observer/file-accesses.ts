@@ -17,6 +17,8 @@ interface ReportContext {
   readonly tracesReads: boolean
   /** the run cannot be repeated to find out more */
   readonly isPinned: boolean
+  /** it has taken over a lock or name, and has been shown the changes of the last holder */
+  readonly hasCaughtUp: boolean
   /** temporary and cache directories */
   readonly isScratch: (path: string) => boolean
 }
@@ -35,7 +37,7 @@ export interface FileHistory {
 const APPENDING: ReadonlySet<FileCall> = new Set(['append', 'append-read', 'lock'])
 
 export function parseAccesses(report: string, context: ReportContext): Map<string, ObservedFile> {
-  const { pathPrefix, tracesReads, isPinned, isScratch } = context
+  const { pathPrefix, tracesReads, isPinned, hasCaughtUp, isScratch } = context
   const fields = report.split('\0')
   const files = new Map<string, ObservedFile>()
   for (let i = 0; i + 1 < fields.length; i += 2) {
@@ -48,13 +50,14 @@ export function parseAccesses(report: string, context: ReportContext): Map<strin
     // Commands that run at once do not wait for each other's appends in a shell either.
     const mayIgnoreReads = isPinned && calls.every(call => APPENDING.has(call))
     const use = useOf({ calls, wasEmpty, wasLookedUp, baseSize, tracesReads: tracesReads || mayIgnoreReads })
+    // What a lock protects is read under it too, and so after the view has caught up.
+    const mayHaveReadOlder = !tracesReads && !wasEmpty && wasLookedUp && isGuarded !== 1 && !hasCaughtUp
     files.set(path, {
       use,
       isExclusive: isExclusive === 1 || undefined,
       wasUnlinked: isUnlinked === 1 || undefined,
       isCacheEntry: (isUnlinked === 1 && size < 0 && isScratch(path)) || undefined,
-      seen:
-        !tracesReads && !wasEmpty && wasLookedUp ? undefined : accessStamp(size < 0 ? undefined : { size, mtimeMs }),
+      seen: mayHaveReadOlder ? undefined : accessStamp(size < 0 ? undefined : { size, mtimeMs }),
       emptiness: wasEmpty ? (wasLookedUp || calls.includes('append-read') ? 'checked' : 'unchecked') : undefined,
       isRedirection: isInherited === 1 || undefined,
       wasGuarded: isGuarded === 1 || undefined,

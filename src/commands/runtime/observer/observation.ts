@@ -42,6 +42,7 @@ export class Observation implements ObserverListener {
   readonly #startedAt = performance.now()
   /** the claims of the files that it had created before it connected */
   readonly #lateClaims: Promise<void>[] = []
+  #hasCaughtUp = false
   /** the permit of its first connection */
   #connection: Promise<unknown> | undefined
 
@@ -79,7 +80,8 @@ export class Observation implements ObserverListener {
     if (this.needsNewView) return
     const path = subject.startsWith(this.#pathPrefix) ? subject.slice(this.#pathPrefix.length) : subject
     const resume = (answer: boolean | void): void => {
-      if (id !== '0' && !this.needsNewView && !this.needsLocalhost) this.#open.view.launcher.send(['resume', id, Number(answer === true)])
+      if (id !== '0' && !this.needsNewView && !this.needsLocalhost)
+        this.#open.view.launcher.send(['resume', id, Number(answer === true)])
     }
     switch (kind) {
       case 'connect':
@@ -107,6 +109,7 @@ export class Observation implements ObserverListener {
       pathPrefix: this.#pathPrefix,
       tracesReads: this.#open.watched === 'all',
       isPinned: this.isPinned,
+      hasCaughtUp: this.#hasCaughtUp,
       isScratch: (path: string) => isWithin(path, temporary) && !isWithin(path, recorded)
     }
     for (const [path, file] of parseAccesses(report, context)) {
@@ -128,7 +131,8 @@ export class Observation implements ObserverListener {
     if (destination === undefined) this.wantedNetwork ||= wantsNetwork(address, program)
     else if (isElsewhere) {
       // If this reaches nobody on either machine, the command may be waiting for a server that is yet to start.
-      this.needsLocalhost ||= listeners.length > 0 || (await this.#permits.ask({ kind: 'localhost', port })).isTaken === true
+      this.needsLocalhost ||=
+        listeners.length > 0 || (await this.#permits.ask({ kind: 'localhost', port })).isTaken === true
       if (this.needsLocalhost) this.#open.view.launcher.send(['signal', 'KILL'])
       return false
     } else await this.connect()
@@ -171,6 +175,7 @@ export class Observation implements ObserverListener {
   async #catchUp({ isBehind }: Grant): Promise<void> {
     if (isBehind !== true || this.hasEnded) return
     const { view } = this.#open
+    this.#hasCaughtUp = view.refresh !== undefined
     // A failed refresh means that the launcher or the job has ended, which the run reports.
     if (view.refresh !== undefined) await view.refresh().catch(() => this.#restart())
     else if (this.#mayRestart) this.#restart()
