@@ -216,6 +216,7 @@ const OUTCOME = [
   'error',
   'assemblerWarnings',
   'endedAt',
+  'fetchedAt',
   'receipt',
   'receiptDue',
   'canRetry',

@@ -208,6 +208,8 @@ export interface JobRecord {
   /** submission, end of its wait, or last retry; the job timeout starts here */
   startedAt: number
   endedAt?: number
+  /** when its user first had all of its output */
+  fetchedAt?: number
   /** submitted to a release that kept all jobs, so an upgrade must not remove it */
   readonly neverExpires?: true
   /** its predecessors have not all completed yet; see predecessors.ts */

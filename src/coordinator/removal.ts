@@ -40,13 +40,39 @@ function removeOldJobs(turn: Turn): void {
   if (keepJobsMs === 0) return
   const awaited = awaitedJobs(turn.state)
   for (const job of jobs.values()) {
-    const { id, endedAt, neverExpires, receiptDue } = job.record
-    if (endedAt === undefined || neverExpires === true || receiptDue === true || awaited.has(id)) continue
-    if (turn.ageOf(endedAt) >= keepJobsMs) removeJob(turn, job)
+    const { id, receiptDue } = job.record
+    const since = retentionStartOf(job.record)
+    if (since === undefined || receiptDue === true || awaited.has(id)) continue
+    if (turn.ageOf(since) >= keepJobsMs) removeJob(turn, job)
   }
 }
 
-/** When a job expires at the earliest. Undefined if it is still open or retention is unlimited. */
-export function jobExpiresAt({ endedAt, neverExpires }: JobRecord, keepJobsMs = 0): number | undefined {
-  return endedAt === undefined || keepJobsMs === 0 || neverExpires ? undefined : endedAt + keepJobsMs
+/** When a job expires at the earliest. Undefined while it is kept without a limit. */
+export function jobExpiresAt(record: JobRecord, keepJobsMs = 0): number | undefined {
+  const since = retentionStartOf(record)
+  return since === undefined || keepJobsMs === 0 ? undefined : since + keepJobsMs
+}
+
+/** Undefined while the job runs, or has results that exist nowhere else. */
+function retentionStartOf(record: JobRecord): number | undefined {
+  const { endedAt, fetchedAt, neverExpires } = record
+  if (endedAt === undefined || neverExpires === true) return undefined
+  return fetchedAt ?? (hasNothingToFetch(record) ? endedAt : undefined)
+}
+
+function hasNothingToFetch({ state, spec, open, events = 0, verified, outputs }: JobRecord): boolean {
+  if (state === 'COMPLETED' && spec.dataDestination !== undefined) return true
+  if (open !== undefined) return open.cursor >= events
+  return state === 'COMPLETED' ? outputs === 0 : verified === 0
+}
+
+/**
+ * Starts a job's retention period.
+ * @param endedAt of the run whose output was fetched; a retry may have replaced it since
+ */
+export function noteFetched(turn: Turn, id: string, endedAt: number): void {
+  const job = turn.state.jobs.get(id)
+  if (job?.record.endedAt !== endedAt || job.record.fetchedAt !== undefined) return
+  job.record.fetchedAt = turn.date
+  turn.saveJob(job)
 }

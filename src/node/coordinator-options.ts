@@ -24,7 +24,7 @@ export interface CoordinatorOptions extends CommonNodeOptions {
   readonly ownCluster?: OwnCluster
   /** secret of a join token to accept */
   readonly joinSecret?: Uint8Array
-  /** retention of finished jobs and their output; default 0 (forever) */
+  /** how long a job is kept once its output was fetched or delivered; default 0 (forever) */
   readonly keepJobsDays?: number
   /** quota for the chunk results that completed jobs keep for reuse; default 10 */
   readonly keepResultsGiB?: number | undefined

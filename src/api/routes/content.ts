@@ -8,6 +8,7 @@ import { skipBytes } from '../../util/skip-bytes.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { provisionalKey } from '../../model/pending-hash.ts'
 import { Sha256 } from '../../model/files.ts'
+import { onceSent } from '../sent-response.ts'
 
 const ByHash = Type.Object({ sha256: Sha256 })
 const Lent = Type.Object({
@@ -20,7 +21,7 @@ const Lent = Type.Object({
 const Stored = Type.Object({ sha256: Type.String(), size: Type.Integer() })
 
 /** Content-addressed files of jobs and blocks, so that clients upload each only once. */
-export function contentRoutes(server: Routes, { coordinator: { content }, rights, commands }: NodeService): void {
+export function contentRoutes(server: Routes, { coordinator: { content }, rights, commands, downloads }: NodeService): void {
   server.register(async (scope: Routes) => {
     streamRequestBodies(scope)
     scope.put(
@@ -78,6 +79,7 @@ export function contentRoutes(server: Routes, { coordinator: { content }, rights
       const committed = isCommitted ? await commands.history.results.byHash(sha256) : undefined
       const size = stored ?? direct?.size ?? committed?.size
       if (size === undefined) throw new NightshiftError('NS_E_BLOB_MISSING', `there is no content ${sha256}`)
+      onceSent(reply, () => downloads.noteSent(user.id, sha256))
       const start = startOf(headers.range, size)
       // read whole, since only its hash shows that the bucket still has the right bytes
       const elsewhere = direct === undefined ? committed?.read(start) : skipBytes(direct.read(), start)

@@ -16,6 +16,7 @@ import { uploadAbortSignal, streamRequestBodies, clientDisconnectSignal } from '
 import { streamJsonList } from '../json-list.ts'
 import { ReadQueues } from '../user-queues.ts'
 import { LIMITS } from '../../model/limits.ts'
+import { onceSent } from '../sent-response.ts'
 
 const Signed = Type.Object({
   by: Type.String({ maxLength: 100 }),
@@ -60,7 +61,7 @@ const WithLinks = Type.Object({
 const TestInput = Type.Object({ dataSource: DataLocationSchema, listFiles: Type.Optional(Type.Boolean()) })
 
 export function dataRoutes(server: Routes, service: Service): void {
-  const { orders, jobList, uploads, places } = service
+  const { orders, jobList, uploads, places, downloads } = service
   const links = signedFileUrls(service)
   const [lists, archives] = [new ReadQueues(4), new ReadQueues(2)]
   const fileText =
@@ -90,7 +91,9 @@ export function dataRoutes(server: Routes, service: Service): void {
       const list = await jobList.sourceOf(id).files.list(id)
       const text = lists.of(request.user.id, async function* () {
         const archive = links.archive(request, id)
-        yield* streamJsonList({ state, errorMessage, archive }, 'results', await list(), fileText(request, id))
+        const files = await list()
+        downloads.expect(request.user.id, id, files)
+        yield* streamJsonList({ state, errorMessage, archive }, 'results', files, fileText(request, id))
       })
       return await reply.type('application/json').send(Readable.from(text, { objectMode: false }))
     }
@@ -105,15 +108,17 @@ export function dataRoutes(server: Routes, service: Service): void {
     async (request, reply) => {
       const { id } = jobList.get(request.user, request.params.id).order
       const { files, ...rest } = await jobList.sourceOf(id).files.partial(id, clientDisconnectSignal(reply))
+      downloads.expect(request.user.id, id, files)
       const text = streamJsonList(rest, 'results', files, fileText(request, id))
       return await reply.type('application/json').send(Readable.from(text, { objectMode: false }))
     }
   )
   server.get('/files/:id/*', signedRoute(FilePath, SignedFile), async (request, reply) => {
-    links.check(request, request.query)
+    const { user } = links.check(request, request.query)
     const { id, '*': path } = request.params
     const { sha256 } = request.query
     const { size, read } = await jobList.sourceOf(id).files.open(id, path, sha256)
+    onceSent(reply, () => downloads.noteSent(user.id, sha256))
     return await reply
       .headers({
         'content-type': 'application/octet-stream',
@@ -124,10 +129,11 @@ export function dataRoutes(server: Routes, service: Service): void {
   })
 
   server.get('/archives/:id', signedRoute(ById, Signed), async (request, reply) => {
-    links.check(request, request.query)
+    const { user } = links.check(request, request.query)
     const { id } = request.params
     const options = { compress: true, signal: clientDisconnectSignal(reply) }
     const entries = await jobList.sourceOf(id).files.archive(id)
+    onceSent(reply, () => downloads.noteArchiveSent(user.id, id))
     const archive = archives.of(jobList.order(id)?.user ?? '', async function* () {
       yield* zipArchive(await entries(), options)
     })

@@ -47,7 +47,7 @@ export function define(command: Command, run: Run): void {
     .option('--own <peer-id>', 'own worker, trusted and unbilled; repeatable', repeatable)
     .option(
       '--keep-jobs <days>',
-      `retention of finished jobs and their output; 0 keeps them forever; default ${KEEP_JOBS_DAYS}`,
+      `how long a job is kept once its output was fetched or delivered; 0 keeps it forever; default ${KEEP_JOBS_DAYS}`,
       numberIn(0, 36_500)
     )
     .option(

@@ -35,7 +35,7 @@ const NAMES = Object.keys(Remembered.properties) as (keyof LabOptions)[]
 
 const VALUES: readonly (readonly [flags: string, description: string, parse: (text: string) => unknown])[] = [
   ['--admit <who>', 'anyone: also give work to workers without an invitation', parseAdmitted],
-  ['--keep-jobs <days>', 'retention of finished jobs; 0 keeps them forever', numberIn(0, 36_500)],
+  ['--keep-jobs <days>', 'how long a job is kept once it was fetched; 0 keeps it forever', numberIn(0, 36_500)],
   ['--keep-results <gib>', 'space for the results that --reuse needs', numberIn(0, 1e6)],
   ['--metrics-port <port>', 'serve Prometheus metrics on loopback', integerInRange(1, 65_535)],
   ['--tls-cert <file>', 'certificate chain of the public page', text => resolve(text)],

@@ -31,6 +31,7 @@ import { viewVolunteers, type VolunteersView } from '../reports/volunteers.ts'
 import { eraseNames } from '../workers.ts'
 import type { OpenInvitation, RefusedMachine } from '../../model/admission.ts'
 import { admitsAnyone } from '../gate.ts'
+import { noteFetched } from '../removal.ts'
 
 const MAX_OFFLINE_LISTED = 10
 /** Only the most recent incidents are returned. */
@@ -188,6 +189,11 @@ export class CoordinatorAccess {
     const peer = findWorker(all, end, machine => end.endsWith(shortPeer(machine.peer)))
     await this.#io.request({ kind: 'admit', peer })
     return this.worker(peer)
+  }
+
+  /** @param endedAt of the run whose output the job's user now has */
+  noteFetched(id: string, endedAt: number): void {
+    this.#io.post({ kind: 'transaction', apply: turn => noteFetched(turn, id, endedAt) })
   }
 
   /** Replaces the invitations whose holders are let in. */

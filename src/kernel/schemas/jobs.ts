@@ -66,6 +66,7 @@ const job = object({
   createdAt: number,
   startedAt: number,
   endedAt: optional(number),
+  fetchedAt: optional(number),
   neverExpires: flag,
   isWaiting: flag,
   pausedAt: optional(number),

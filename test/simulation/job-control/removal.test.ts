@@ -6,6 +6,7 @@ import { checkBalances } from '../../../src/ledger/accounts.ts'
 import { sourceOf } from '../../../src/ledger/stored-ledger.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
+import { noteFetched } from '../../../src/coordinator/removal.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const DAY_MS = 86_400_000
@@ -49,12 +50,13 @@ describe('job removal', () => {
     await expect(requireUnusedId(io, ID)).rejects.toThrow(/cannot be used again/)
   })
 
-  it('is automatic after the retention period, once the receipt exists', () => {
+  it('is automatic after the retention period, which starts when the output is fetched', () => {
     const network = new SimulatedNetwork(52, { keepJobsMs: 30 * DAY_MS })
     network.addWorker('w1', { taskMs: 100 })
     network.submit(simulatedJob(ID, { replicas: 1 }), 3)
     network.run(60_000)
     const endedAt = network.now
+    Object.assign(network.coordinator.jobs.get(ID)?.record ?? {}, { outputs: 3 })
     const waitUntil = (at: number): boolean => {
       network.now = at
       network.onCoordinator({ kind: 'tick' })
@@ -67,7 +69,11 @@ describe('job removal', () => {
       endedAt: network.coordinator.jobs.get(ID)?.record.endedAt ?? 0,
       receipt: { sha256: 'e'.repeat(64), size: 1 }
     })
-    expect(waitUntil(endedAt + 29 * DAY_MS)).toBe(true)
-    expect(waitUntil(endedAt + 30 * DAY_MS + 1)).toBe(false)
+    const fetchedAt = endedAt + 400 * DAY_MS
+    expect(waitUntil(fetchedAt)).toBe(true)
+    const { endedAt: ofRun = 0 } = network.coordinator.jobs.get(ID)?.record ?? {}
+    network.onCoordinator({ kind: 'transaction', apply: turn => noteFetched(turn, ID, ofRun) })
+    expect(waitUntil(fetchedAt + 29 * DAY_MS)).toBe(true)
+    expect(waitUntil(fetchedAt + 30 * DAY_MS + 1)).toBe(false)
   })
 })
