@@ -1,4 +1,5 @@
 import dataclasses
+import hashlib
 import json
 import re
 from concurrent.futures import ThreadPoolExecutor
@@ -167,3 +168,15 @@ def test_feeds_an_open_job_and_continues_from_its_cursor(app: Path, remote: nigh
     assert again.next() is None
     assert [outcome.key for outcome in remote.job(job.id).as_completed()] == ["first", "large"]
     assert again.finish()["state"] == "COMPLETED"
+
+
+@pytest.mark.parametrize("is_directory", [False, True])
+def test_refuses_a_misspelt_setting_before_it_uploads(app: Path, is_directory: bool) -> None:
+    data = f"private {is_directory}".encode()
+    with nightshift.connect() as client:
+        with pytest.raises(NightshiftError) as refused:
+            client.run(app if is_directory else "hello", input=data, config={"turst": "private"})
+        assert refused.value.code == "NS_E_CONFIG"
+        with pytest.raises(NightshiftError) as missing:
+            client.request("GET", f"/v1/computing/content/{hashlib.sha256(data).hexdigest()}")
+        assert missing.value.code == "NS_E_BLOB_MISSING"

@@ -1,6 +1,6 @@
 import { createHmac } from 'node:crypto'
 import type { JobAccess } from '../coordinator/access/jobs.ts'
-import { inputNotUploaded, type AuthorizationCheck } from '../coordinator/io/submit.ts'
+import { inputNotUploaded, type AuthorizationCheck, type UnsentBlocks } from '../coordinator/io/submit.ts'
 import { Limiter } from '../util/limits/limiter.ts'
 import { kindOf } from '../model/address.ts'
 import { NightshiftError } from '../model/errors.ts'
@@ -38,6 +38,11 @@ import type { OpenRequest } from './reopening.ts'
 import { reusedJobId, withReusedJob } from './reuse.ts'
 import { COMPARISON_SETTINGS } from '../model/job-comparison.ts'
 import type { AbortAfter } from '../model/job.ts'
+import type { BlockKind } from '../model/block.ts'
+import { UNKNOWN_HASH } from '../model/pending-hash.ts'
+
+/** Stands for a block or an input that the client has yet to upload. */
+const UNSENT = 'unsent'
 
 interface OrderContext {
   readonly store: Store
@@ -124,6 +129,25 @@ export class Orders {
   /** Estimates a job's cost and duration without storing or starting it. */
   async plan(user: User, wanted: OrderChange, chunks: number | undefined, signal: AbortSignal): Promise<JobPlan> {
     return await this.#plan(await this.#orderOf(user, wanted, newJobId(this.#context.random)), chunks, signal)
+  }
+
+  /**
+   * Refuses a request as `create` would, before its client has uploaded the input and the blocks in `unsent`.
+   * @param options.startsNow also checks the funds, unless the job with this id has started
+   */
+  async check(
+    user: User,
+    wanted: OrderChange,
+    { unsent, id, startsNow }: { readonly unsent: UnsentBlocks; readonly id: string; readonly startsNow: boolean }
+  ): Promise<void> {
+    const names = Object.fromEntries(Object.keys(unsent).map(kind => [kind, UNSENT]))
+    // without an input, a request would repeat that of the job that it reuses
+    const files = [{ path: UNSENT, sha256: UNKNOWN_HASH, size: 0 }]
+    const filled = await this.#orderOf(user, { ...wanted, ...names, files }, newJobId(this.#context.random))
+    const order = this.#toStored({ ...filled, files: [] })
+    const request = await this.#requestOf(order, unsent)
+    await this.#checkPlaces(order, request)
+    await this.#context.jobs.check(request, { user: user.id, unsent }, startsNow && !this.#list.hasStarted(id))
   }
 
   /** What a job would run, with its template applied and its blocks pinned. */
@@ -222,7 +246,7 @@ export class Orders {
   }
 
   async #submit(wanted: Order, requireRight?: AuthorizationCheck): Promise<OrderedJob> {
-    const { jobs, uploads, places } = this.#context
+    const { jobs, uploads } = this.#context
     const order = this.#toStored(wanted)
     this.#list.checkQuota(order)
     const { id, user, dataSource } = order
@@ -231,13 +255,17 @@ export class Orders {
         remedy: 'PUT it to dataSource.params.tempUrl, then run the job'
       })
     const request = await this.#requestOf(order)
-    // Reject a bad location or secret now, before the work is done and paid for.
-    if (request.dataDestination !== undefined && kindOf(request.dataDestination) === 'url') throw notWritable()
-    for (const location of [request.dataSource, request.dataDestination])
-      if (location !== undefined) await places.open(order, location)
+    await this.#checkPlaces(order, request)
     this.#noteUpload(order)
     await jobs.submit(request, { id, user, requireRight })
     return await this.#markStarted(order)
+  }
+
+  /** Rejects a bad location or secret before the work is done and paid for. */
+  async #checkPlaces(order: Order, { dataSource, dataDestination }: Submission): Promise<void> {
+    if (dataDestination !== undefined && kindOf(dataDestination) === 'url') throw notWritable()
+    for (const location of [dataSource, dataDestination])
+      if (location !== undefined) await this.#context.places.open(order, location)
   }
 
   /** Removes the upload once the job has chunks, which guarantees that it has its own copy. */
@@ -259,19 +287,21 @@ export class Orders {
   }
 
   /** Builds the submission, with block names resolved for the order's user. */
-  async #requestOf(order: Order): Promise<Submission> {
+  async #requestOf(order: Order, unsent: UnsentBlocks = {}): Promise<Submission> {
     const { catalog, rights } = this.#context
     const user = this.#userOf(order)
     const request = submissionOf(order)
     const lacking = await rights.firstInaccessible(user, request.source)
     if (lacking !== undefined) throw inputNotUploaded(lacking.path)
+    const resolve = async (kind: BlockKind): Promise<string> =>
+      kind in unsent ? request[kind] : await catalog.resolve(user, request[kind], kind)
     return {
       ...request,
       ...this.#predecessorsOf(user, order, request),
       ...(order.reuse === undefined ? {} : { resultsFrom: reusedJobId(this.#list, user, order.reuse) }),
-      app: await catalog.resolve(user, request.app, 'app'),
-      partitioner: await catalog.resolve(user, request.partitioner, 'partitioner'),
-      assembler: await catalog.resolve(user, request.assembler, 'assembler')
+      app: await resolve('app'),
+      partitioner: await resolve('partitioner'),
+      assembler: await resolve('assembler')
     }
   }
 

@@ -45,6 +45,8 @@ export function withReusedJob(jobs: JobAccess, list: JobList, user: User, wanted
     overwriteInput: _input,
     ...settings
   } = specWithSettings(spec, wanted.config ?? {}).config
+  // earlier releases stored a confidence that nobody had asked for
+  if (list.get(user, id).order.config['confidence'] === undefined) delete settings.confidence
   const request = withDefaults(wanted, {
     name: spec.name,
     description: spec.description,

@@ -76,6 +76,7 @@ class Client:
         """
         request = self._prepare(
             app,
+            {"run": True},
             input=input,
             after=after,
             reuse=reuse,
@@ -100,13 +101,14 @@ class Client:
         """
         from ._open_job import OpenJob
 
-        request = self._prepare(app, name=name, **options)
+        request = self._prepare(app, {}, name=name, **options)
         run = self._call("POST", f"{JOBS}/open", request)["job"]["run"]
         return OpenJob(run["id"], self, run["open"]["cursor"])
 
     def _prepare(
         self,
         app: StrPath | None,
+        intent: dict[str, Any] | None,
         *,
         input: StrPath | bytes | Job | None = None,
         after: Job | str | Iterable[Job | str] = (),
@@ -122,7 +124,10 @@ class Client:
         hidden: bool | None = None,
         allow_process_isolation: bool = False,
     ) -> dict[str, Any]:
-        """Uploads what is local, and returns the body of the request."""
+        """Uploads what is local, and returns the body of the request.
+
+        The coordinator first checks the request with the fields of `intent`, which is None unless it is a whole job.
+        """
         blocks = {
             kind: block if isinstance(block, str) else os.path.abspath(block)
             for kind, block in (("app", app), ("partitioner", partitioner), ("assembler", assembler))
@@ -145,16 +150,19 @@ class Client:
             request["dataDestination"] = data_location(output, secret)
             if request["dataDestination"] is None:
                 raise NightshiftError("NS_E_USAGE", f"{output} is not a URL", "leave it out, and call job.download()")
+        if source := data_location(input, secret):
+            request["dataSource"] = source
         if any(re.search(r"^\.|/", block) for block in blocks.values()):
             options = {"allowProcessIsolation": allow_process_isolation}
             if hidden is not None:
                 options["hidden"] = hidden
-            request = prepare_directories(self._connection().endpoint, request | options)
-        elif app is not None:
-            request.setdefault("name", app)
-        if source := data_location(input, secret):
-            request["dataSource"] = source
-        elif input is not None and not isinstance(input, Job) and "inputFrom" not in request:
+            request = prepare_directories(self._connection().endpoint, request | options, intent)
+        else:
+            if app is not None:
+                request.setdefault("name", app)
+            if intent is not None:
+                self.request("POST", f"{JOBS}/check", request | intent)
+        if not source and input is not None and not isinstance(input, Job) and "inputFrom" not in request:
             request["files"] = upload_input(self._connection(), input, trust, hidden)
         return request
 
@@ -303,7 +311,7 @@ class Job:
         if app is None:
             return self._act("update", settings)
         config = {"trust": self.status()["verification"]["trust"]}
-        return self._act("update", settings, app=self._client._prepare(app, config=config, hidden=hidden)["app"])
+        return self._act("update", settings, app=self._client._prepare(app, None, config=config, hidden=hidden)["app"])
 
     def pause(self) -> dict[str, Any]:
         """Lets running work finish, and starts nothing new until `resume`."""

@@ -109,12 +109,13 @@ def _upload(http: Http, name: str, file: IO[bytes]) -> dict[str, Any]:
     return {"path": unicodedata.normalize("NFC", name), "sha256": content["sha256"], "size": content["size"]}
 
 
-def prepare_directories(endpoint: Endpoint, request: dict[str, Any]) -> dict[str, Any]:
+def prepare_directories(endpoint: Endpoint, request: dict[str, Any], intent: dict[str, Any] | None) -> dict[str, Any]:
     """Has the command line upload the request's blocks and apply their template."""
     address = {"url": endpoint.url, "key": endpoint.token} | ({"ca": endpoint.ca} if endpoint.ca else {})
     target = {"address": address} if endpoint.data_dir is None else {"dataDir": str(endpoint.data_dir)}
     command = [*_find_cli(endpoint), "job", "prepare", "--output", "json"]
-    process = subprocess.run(command, input=json.dumps({"request": request, **target}).encode(), capture_output=True)
+    preparation = {"request": request, **target} | ({} if intent is None else {"intent": intent})
+    process = subprocess.run(command, input=json.dumps(preparation).encode(), capture_output=True)
     stderr = process.stderr.decode(errors="replace").strip()
     try:
         reply = json.loads(process.stdout)

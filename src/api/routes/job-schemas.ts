@@ -9,6 +9,7 @@ import type { Order, OrderChange, OrderedJob } from '../../service/stored-order.
 import { Time, timeOf } from './common-schemas.ts'
 import { pick } from '../../util/pick.ts'
 import { CHANGEABLE_SETTINGS } from '../../model/job-settings.ts'
+import { ManifestSchema } from '../../model/block.ts'
 
 /** ByteNite's name for each job state. */
 const STATES: Readonly<Record<string, string>> = {
@@ -252,6 +253,20 @@ export const JobInput = Type.Object(
   },
   { description: 'A job to create' }
 )
+
+const UnsentBlock = Type.Optional(
+  Type.Object({ manifest: ManifestSchema, paramsSchema: Type.Optional(Type.Record(Type.String(), Type.Unknown())) })
+)
+
+export const CheckInput = Type.Object({
+  ...JobInput.properties,
+  unsent: Type.Optional(
+    Type.Object(
+      { app: UnsentBlock, partitioner: UnsentBlock, assembler: UnsentBlock },
+      { additionalProperties: false, description: 'blocks that are not pushed yet; they replace those that are named' }
+    )
+  )
+})
 
 export const PlanInput = Type.Object({
   ...jobFields,

@@ -30,6 +30,7 @@ import {
 } from './common-schemas.ts'
 import {
   changeOf,
+  CheckInput,
   ConfigInput,
   configOf,
   JobChange,
@@ -45,6 +46,7 @@ import {
   StopQuery
 } from './job-schemas.ts'
 import { signedFileUrls } from './signed-urls.ts'
+import { NightshiftError } from '../../model/errors.ts'
 
 const LONG = ['params', 'config', 'dataSource', 'dataDestination'] as const
 const ListedJob = Type.Composite([Type.Omit(JobSchema, LONG), Type.Partial(Type.Pick(JobSchema, LONG))])
@@ -139,6 +141,18 @@ export function jobRoutes(server: Routes, service: Service): void {
     about('Estimate cost and duration; nothing is started or stored', { body: PlanInput }),
     async ({ user, body: { chunks, ...job } }, out) =>
       await orders.plan(user, changeOf(job), chunks, clientDisconnectSignal(out))
+  )
+  server.post(
+    '/jobs/check',
+    about('Check a request before uploading its input and blocks; unknown fields are errors', { body: CheckInput }),
+    async ({ user, ignored, body: { unsent = {}, jobId = '', run = false, ...job } }) => {
+      if (ignored !== '')
+        throw new NightshiftError('NS_E_CONFIG', `the job cannot run like this: ${ignored}`, {
+          remedy: 'correct the name, or leave it out'
+        })
+      await orders.check(user, changeOf(job), { unsent, id: jobId, startsNow: run })
+      return {}
+    }
   )
   server.post(
     '/jobs/predecessors',

@@ -6,7 +6,7 @@ import { LIMITS } from '../../model/limits.ts'
 import type { NewChunk } from '../../model/open-job.ts'
 import { findCoordinator } from '../../sdk/client/connect.ts'
 import { requestWithReconnect } from '../../sdk/client/follow.ts'
-import { uploadInput } from '../../sdk/jobs/sending.ts'
+import { uploadInputs } from '../../sdk/jobs/sending.ts'
 import { noteCoordinatorOffline } from '../connection.ts'
 import { type CommandOptions, printResult } from '../output.ts'
 import { TERMINAL } from '../terminal.ts'
@@ -20,10 +20,8 @@ export async function addFiles(name: string, paths: readonly string[], command: 
   await client.jobs.add(id, [])
   requireFew(paths.length)
   const sending = { frontend: TERMINAL, hidden: command.hidden, trust: verification.trust, needsCopy: true }
-  const wanted: NewChunk[] = []
-  for (const path of paths)
-    for (const { path: key, sha256 } of await uploadInput(client, path, sending))
-      requireFew(wanted.push({ key, sha256, check: command.check }))
+  const files = await uploadInputs(client, paths, sending, requireFew)
+  const wanted = files.map(({ path: key, sha256 }): NewChunk => ({ key, sha256, check: command.check }))
   const following = { connect: client.reconnect, onAway: noteCoordinatorOffline }
   const chunks = await requestWithReconnect(following, async ({ jobs }) => await jobs.add(id, wanted))
   const added = chunks.filter(({ isNew }) => isNew).length

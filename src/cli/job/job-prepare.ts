@@ -2,9 +2,11 @@ import { json } from 'node:stream/consumers'
 import { NightshiftError } from '../../model/errors.ts'
 import { type Address, connect, findCoordinator } from '../../sdk/client/connect.ts'
 import { requestOf, type RunRequest } from '../../sdk/jobs/run-request.ts'
+import type { Intent } from '../../sdk/jobs/build-job.ts'
 
 interface Preparation {
   readonly request?: RunRequest
+  readonly intent?: Intent
   readonly address?: Address
   readonly dataDir?: string
 }
@@ -14,11 +16,11 @@ interface Preparation {
  * client calls this, so that templates, packages, images and hidden files have one implementation.
  */
 export async function printPreparedJob(): Promise<void> {
-  const { request, address, dataDir } = ((await json(process.stdin).catch(() => null)) ?? {}) as Preparation
+  const { request, intent, address, dataDir } = ((await json(process.stdin).catch(() => null)) ?? {}) as Preparation
   if (request === undefined)
     throw new NightshiftError('NS_E_USAGE', 'standard input is not JSON with a "request"', {
       remedy: 'use "nightshift job run" to submit a job'
     })
   const client = await (address === undefined ? findCoordinator(dataDir) : connect(address))
-  process.stdout.write(`${JSON.stringify({ request: await requestOf(client, request) })}\n`)
+  process.stdout.write(`${JSON.stringify({ request: await requestOf(client, request, intent) })}\n`)
 }

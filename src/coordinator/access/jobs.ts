@@ -55,6 +55,9 @@ import { awaitedFault } from '../passing-faults.ts'
 import type { AbortAfter } from '../../model/job.ts'
 import { MAX_STOP_MS } from '../job-stop.ts'
 import { JobChangeSignal } from './job-change-signal.ts'
+import { checkFunds } from '../billing/funds.ts'
+import { learnFromEarlierJobs } from '../scheduling/work-left.ts'
+import { Turn } from '../turn.ts'
 
 /** How long to wait for a pending receipt. */
 const RECEIPT_TIMEOUT_MS = 60_000
@@ -94,6 +97,22 @@ export class JobAccess {
       await this.#submitLocks.run(record.id, async () => await this.#begin(record))
     })
     return this.get(record.id)
+  }
+
+  /**
+   * Throws what a submission would, as far as that is known before anything is uploaded.
+   * @param needsFunds false for a request that may start no new job
+   */
+  async check(
+    request: Submission,
+    submitter: Required<Pick<Submitter, 'user' | 'unsent'>>,
+    needsFunds: boolean
+  ): Promise<void> {
+    const { state, clock } = this.#io
+    const job = newJob(await this.#resolve(request, submitter))
+    if (!needsFunds) return
+    learnFromEarlierJobs(state, job)
+    checkFunds(new Turn(state, clock.now()), job)
   }
 
   async #resolve(request: Submission, submitter?: Submitter): Promise<JobRecord> {

@@ -38,6 +38,7 @@ import { viewMachines } from '../reports/views.ts'
 import { calendarOf } from '../../model/services.ts'
 import { defaultBudgetOf } from '../billing/funds.ts'
 import { pick } from '../../util/pick.ts'
+import { UNKNOWN_HASH } from '../../model/pending-hash.ts'
 
 /** The submitting user; default: the coordinator's owner. */
 export interface Submitter {
@@ -45,7 +46,12 @@ export interface Submitter {
   /** a preassigned job id */
   readonly id?: string
   readonly requireRight?: AuthorizationCheck
+  /** set if the request is only checked, before its client uploads the input, the images and these blocks */
+  readonly unsent?: UnsentBlocks
 }
+
+/** What is known of a job's blocks before they are uploaded. They replace those that the request names. */
+export type UnsentBlocks = { readonly [Kind in BlockKind]?: Pick<Block, 'manifest' | 'paramsSchema'> }
 
 /**
  * Throws if the caller is no longer authorized. Prevents a TOCTOU race, as callers can delay a request with their own
@@ -60,10 +66,10 @@ export type AuthorizationCheck = () => void
 export async function resolveJobRequest(
   io: CoordinatorIo,
   request: Submission,
-  { user = io.state.config.user, id = newJobId(io.random) }: Submitter = {}
+  { user = io.state.config.user, id = newJobId(io.random), unsent }: Submitter = {}
 ): Promise<JobRecord> {
   const { allowWasm } = request.config
-  const search = { allowWasm, isOwner: user === io.state.config.user }
+  const search = { allowWasm, isOwner: user === io.state.config.user, unsent }
   const app = await findBlock(io, request.app, 'app', search)
   const spec: JobSpec = {
     name: request.name,
@@ -80,10 +86,13 @@ export async function resolveJobRequest(
   checkDirect(spec)
   checkOpen(io, spec)
   checkPlatforms(io, spec, user)
-  const images = await resolveImages(io, blocksOf(spec), user)
+  const images = unsent === undefined ? await resolveImages(io, blocksOf(spec), user) : undefined
+  const isEngineKnown = unsent === undefined || !builtinEngines.isChosenByInput(request.partitioner)
   const params = {
     ...spec.params,
-    partitioner: await engineParams(spec.partitioner, 'partitioner', request.params.partitioner, user),
+    partitioner: isEngineKnown
+      ? await engineParams(spec.partitioner, 'partitioner', request.params.partitioner, user)
+      : {},
     assembler: await engineParams(spec.assembler, 'assembler', request.params.assembler, user)
   }
   checkResultChecker(io, spec)
@@ -246,17 +255,22 @@ interface BlockLookup {
   readonly allowWasm: boolean
   /** the job is for the owner of this coordinator */
   readonly isOwner: boolean
+  readonly unsent?: UnsentBlocks | undefined
 }
 
 async function findBlock(
   io: CoordinatorIo,
   name: string,
   kind: BlockKind,
-  { allowWasm, isOwner }: BlockLookup
+  { allowWasm, isOwner, unsent }: BlockLookup
 ): Promise<Block> {
-  const block = await io.blocks.find(name).catch((error: unknown) => {
-    throw withEngineNames(error, kind)
-  })
+  const draft = unsent?.[kind]
+  const block: Block =
+    draft === undefined
+      ? await io.blocks.find(name).catch((error: unknown) => {
+          throw withEngineNames(error, kind)
+        })
+      : { ...draft, files: [], hash: UNKNOWN_HASH }
   requireCurrentRules(block.manifest)
   if (block.manifest.type !== kind) {
     throw new NightshiftError(
@@ -277,7 +291,8 @@ async function findBlock(
   // members must not reach the owner's private network
   const config = isOwner || network !== 'egress' ? {} : { network: 'internet' as const }
   // a member's container is as dangerous to the kernel in the owner's job
-  const isOfMember = isOwner && platform === 'docker' && !(await io.blocks.isPushedByOwner(block.hash))
+  const isOfMember =
+    isOwner && platform === 'docker' && draft === undefined && !(await io.blocks.isPushedByOwner(block.hash))
   return {
     ...block,
     ...(isOfMember ? { isMembersContainer: true } : {}),

@@ -70,6 +70,8 @@ export const builtinEngines = {
     name === parquetRows.name && source.some(({ path }) => PARQUET.test(path))
       ? parquetRows
       : find('partitioner', name),
+  /** whether the names of the input's files decide which partitioner this is, and so which parameters it has */
+  isChosenByInput: (name: string): boolean => name === parquetRows.name,
   assembler: (name: string): Assembler | ProgramEngine | undefined => find('assembler', name),
   /** the partitioner and the assembler of that name */
   get: (name: string): readonly Engine[] => ENGINES.filter(engine => engine.name === name),

@@ -15,6 +15,9 @@ import type { ApiClient } from './api-client.ts'
 import type { JobInput, PlanInput } from '../../api/routes/job-schemas.ts'
 import type { PartialResult } from '../../model/partial-result.ts'
 import type { AddedChunk, NewChunk } from '../../model/open-job.ts'
+import type { BlockDirectory } from '../../data/blocks/block-directory.ts'
+import type { BlockKind } from '../../model/block.ts'
+import { pick } from '../../util/pick.ts'
 
 export const LIST_PAGE_SIZE = 500
 
@@ -74,6 +77,15 @@ export class Jobs {
   /** Creates and starts a job. Set `jobId` to make the request idempotent. */
   async submit(request: JobRequest): Promise<JobView> {
     return requireStarted(await this.#client.post<Reply>('/v1/computing/jobs', { ...request, run: true }))
+  }
+
+  /**
+   * Throws what the coordinator would answer to the request, before anything is uploaded for it.
+   * @param blocks those of the job that are not pushed yet
+   */
+  async check(request: JobRequest, blocks: Iterable<readonly [BlockKind, BlockDirectory]>): Promise<void> {
+    const unsent = Array.from(blocks, ([kind, { block }]) => [kind, pick(block, ['manifest', 'paramsSchema'])] as const)
+    await this.#client.post('/v1/computing/jobs/check', { ...request, unsent: Object.fromEntries(unsent) })
   }
 
   /** Starts an open job, or finds the user's one of this name. */

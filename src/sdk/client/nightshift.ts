@@ -50,14 +50,14 @@ export class Nightshift extends ApiClient {
   /** Starts a job. Uploads local input, and the app if it is given as a path such as `./hello`. */
   async run(request: RunRequest): Promise<JobHandle> {
     const { requestOf } = await import('../jobs/run-request.ts')
-    const { id } = await this.jobs.submit(await requestOf(this, request))
+    const { id } = await this.jobs.submit(await requestOf(this, request, { run: true }))
     return this.job(id)
   }
 
   /** Starts a job that takes further chunks. If you have one of this name, in any state, it returns that one. */
   async open(request: RunRequest & { readonly name: string }): Promise<OpenJob> {
     const { requestOf } = await import('../jobs/run-request.ts')
-    return new OpenJob(this, await this.jobs.open(await requestOf(this, request)))
+    return new OpenJob(this, await this.jobs.open(await requestOf(this, request, {})))
   }
 
   /**

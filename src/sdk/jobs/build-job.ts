@@ -19,7 +19,12 @@ export type LocalJob = Omit<JobRequest, BlockKind> & { readonly [Kind in BlockKi
   readonly input?: string | Uint8Array | AsyncIterable<Uint8Array> | undefined
 }
 
+/** With `run`, the request starts a new job, unless the one with `jobId` has started. */
+export type Intent = Pick<JobRequest, 'run' | 'jobId'>
+
 interface BuildOptions extends SendOptions {
+  /** has the coordinator check the request first; absent if the uploads are not for a whole job */
+  readonly intent: Intent | undefined
   /** throws if a directory must not go to this coordinator */
   readonly approve: (blockDir: BlockDirectory) => Promise<void>
   /** called with each block after filtering */
@@ -44,6 +49,7 @@ export async function buildJob(client: ApiClient, job: LocalJob, options: BuildO
     await options.onBlock?.(kind, sent)
     dirs.set(kind, sent)
   }
+  if (options.intent !== undefined) await new Jobs(client).check({ ...request, ...options.intent }, dirs)
   if (job.config?.allowWasm !== true)
     for (const blockDir of dirs.values()) await provideImageOf(client, blockDir, options)
   const repeated = await repeatedJob(client, job)

@@ -18,7 +18,7 @@ import type { BlockKind, DataLocation, Template } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { addressOf, isRemote, locationOf } from '../../model/address.ts'
 import { defaultJobName } from '../../model/job-name.ts'
-import { buildJob } from './build-job.ts'
+import { buildJob, type Intent } from './build-job.ts'
 import { approveSharing, blockToSend } from '../approval/sharing.ts'
 import type { JobOptions } from './options.ts'
 import { mergeParams } from './params.ts'
@@ -214,7 +214,8 @@ export async function uploadJob(
   frontend: Frontend,
   client: Nightshift,
   job: PreparedJob,
-  signal: AbortSignal
+  signal: AbortSignal,
+  intent: Intent = {}
 ): Promise<JobRequest> {
   const { options, template } = job
   const { input, out, secret, outSecret = secret } = options
@@ -237,6 +238,7 @@ export async function uploadJob(
     config: { ...defaults.config, ...typedSettings(options) }
   }
   return await buildJob(client, local, {
+    intent,
     frontend,
     out: dataDestination === undefined ? out : undefined,
     hidden: options.hidden,

@@ -9,7 +9,7 @@ import { locationOf } from '../../model/address.ts'
 import type { BlockKind } from '../../model/block.ts'
 import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
 import { UNATTENDED } from '../frontend.ts'
-import { buildJob } from './build-job.ts'
+import { buildJob, type Intent } from './build-job.ts'
 import { sendableBlock } from './sending.ts'
 import { readBlockDir } from './block-name.ts'
 
@@ -30,7 +30,8 @@ export interface RunRequest extends Omit<JobRequest, 'jobId' | 'run' | 'files'> 
 /** Uploads a job's local blocks and input, and returns the request to submit. */
 export async function requestOf(
   client: ApiClient,
-  { input, output, secret, hidden, allowProcessIsolation, ...request }: RunRequest
+  { input, output, secret, hidden, allowProcessIsolation, ...request }: RunRequest,
+  intent?: Intent
 ): Promise<JobRequest> {
   const dataSource = typeof input === 'string' ? locationOf(input, secret) : undefined
   const dataDestination = output === undefined ? undefined : locationOf(output, secret)
@@ -63,6 +64,7 @@ export async function requestOf(
     ...(dataDestination === undefined ? {} : { dataDestination })
   }
   return await buildJob(client, job, {
+    intent,
     frontend: UNATTENDED,
     hidden,
     trust: request.config?.trust,

@@ -44,31 +44,45 @@ export async function sendableBlock(
 const UPLOAD_CONCURRENCY = 6
 
 /** Uploads the files at `input` that the coordinator lacks. `-` is standard input. */
-export async function uploadInput(
+export async function uploadInput(client: ApiClient, input: string, options: SendOptions): Promise<FileRef[]> {
+  return await uploadInputs(client, [input], options)
+}
+
+/**
+ * Lists and approves all inputs before it uploads the first file.
+ * @param checkCount throws if so many files would be refused
+ */
+export async function uploadInputs(
   client: ApiClient,
-  input: string,
-  { frontend, hidden: withHidden, trust, signal, needsCopy, out }: SendOptions
+  inputs: readonly string[],
+  { frontend, hidden: withHidden, trust, signal, needsCopy, out }: SendOptions,
+  checkCount?: (count: number) => void
 ): Promise<FileRef[]> {
-  const source = await openSource(input, { signal })
-  try {
+  await using sources = new AsyncDisposableStack()
+  const listed: (readonly SourceFile[])[] = []
+  let count = 0
+  for (const input of inputs) {
+    const source = sources.adopt(await openSource(input, { signal }), async opened => await opened.close())
     const files = out === undefined ? source.files : withoutOutput(frontend, source.files, input, out)
-    const sent = await filterInputFiles(client, files, { input, trust, withHidden })
-    await requireApproval(frontend, input, await inputCapabilities(client, sent, trust)).catch(asUnreadableInput)
-    const total = sent.reduce((sum, { size }) => sum + size, 0)
-    return await frontend.transfer(
-      'uploading the input',
-      total,
-      async counter =>
-        await inParallel(
-          sent,
-          UPLOAD_CONCURRENCY,
-          signal ?? new AbortController().signal,
-          async (file, stop) => await uploadFile(client, file, stop, counter, { needsCopy })
-        )
-    )
-  } finally {
-    await source.close()
+    const allowed = await filterInputFiles(client, files, { input, trust, withHidden })
+    count += allowed.length
+    checkCount?.(count)
+    await requireApproval(frontend, input, await inputCapabilities(client, allowed, trust)).catch(asUnreadableInput)
+    listed.push(allowed)
   }
+  const sent = listed.flat()
+  const total = sent.reduce((sum, { size }) => sum + size, 0)
+  return await frontend.transfer(
+    'uploading the input',
+    total,
+    async counter =>
+      await inParallel(
+        sent,
+        UPLOAD_CONCURRENCY,
+        signal ?? new AbortController().signal,
+        async (file, stop) => await uploadFile(client, file, stop, counter, { needsCopy })
+      )
+  )
 }
 
 /** Leaves an output directory inside the input out of it, with the receipt beside it. */

@@ -99,7 +99,10 @@ async function submit(
   const id = newJobId({ bytes: randomBytes })
   const send = async (client: Nightshift): Promise<JobView> => {
     const within = client.within(signal)
-    return await within.jobs.submit({ ...(await uploadJob(frontend, within, prepared, signal)), jobId: id })
+    return await within.jobs.submit({
+      ...(await uploadJob(frontend, within, prepared, signal, { run: true, jobId: id })),
+      jobId: id
+    })
   }
   const first = await connect()
   // Fail fast if the coordinator is unreachable from the start.

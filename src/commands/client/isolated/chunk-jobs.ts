@@ -271,8 +271,18 @@ export class ChunkJobs<C extends FilledCommand> {
       distrust: request.distrust,
       parallel: request.jobs
     }
+    const job = {
+      jobId,
+      name,
+      description: app.block.manifest.description,
+      partitioner: 'passthrough',
+      assembler: 'passthrough',
+      params: { partitioner: {}, app: {}, assembler: {} },
+      config
+    }
     await requestWithReconnect(this.#following, async connected => {
       const client = connected.within(signal)
+      await client.jobs.check({ ...job, run: true }, [['app', app]])
       const { hash } = await uploadBlock(client, app, false, signal)
       const files = await mapLimited(
         createSemaphore(CONCURRENT_UPLOADS),
@@ -285,17 +295,7 @@ export class ChunkJobs<C extends FilledCommand> {
           return { path, ...(await client.upload(readParts(parts), signal)) }
         }
       )
-      return await client.jobs.submit({
-        jobId,
-        name,
-        description: app.block.manifest.description,
-        app: `sha256:${hash}`,
-        partitioner: 'passthrough',
-        assembler: 'passthrough',
-        params: { partitioner: {}, app: {}, assembler: {} },
-        files,
-        config
-      })
+      return await client.jobs.submit({ ...job, app: `sha256:${hash}`, files })
     })
   }
 
