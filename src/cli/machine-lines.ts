@@ -46,18 +46,21 @@ export function lifecycleHints(role?: 'worker'): readonly string[] {
 
 /**
  * Join commands for a coordinator's addresses, non-loopback first.
- * @param ownOnly the coordinator accepts only own workers
+ * @param who.ownOnly the coordinator accepts only own workers
  */
-export function joinLines(addresses: readonly string[], ownOnly: boolean): readonly string[] {
-  if (ownOnly) return ['  other machines join with a code: "nightshift join --new" prints one']
+export function joinLines(
+  addresses: readonly string[],
+  who: { readonly ownOnly: boolean; readonly admitsAnyone: boolean }
+): readonly string[] {
+  if (who.ownOnly) return ['  other machines join with a code: "nightshift join --new" prints one']
   const isLocal = (address: string): boolean => /^\/(ip4\/127\.|ip6\/::1\/|dns[46]?\/localhost\/)/.test(address)
-  const line = (who: string, address: string): string => `  ${who}: nightshift worker --peer ${address}`
+  const line = (label: string, address: string): string => `  ${label}: nightshift worker --peer ${address}`
   const others = addresses.filter(address => !isLocal(address))
   return present(
     ...others.map(address => line('other machines join with', address)),
     ...addresses.filter(isLocal).map(address => line('workers on this machine join with', address)),
-    others.length > 0 &&
-      '  volunteers lend to this coordinator alone with an invitation: "nightshift invite" prints one',
+    !who.admitsAnyone && '  such a worker gets work once you have let it in with "nightshift node admit PEER"',
+    others.length > 0 && '  volunteers get in by themselves with an invitation: "nightshift invite" prints one',
     others.length === 0 &&
       addresses.length > 0 &&
       '  other machines cannot join: it listens on this one only. "nightshift coordinator" starts one that they can'

@@ -56,7 +56,8 @@ function sendResume(turn: WorkerTurn, view: CoordinatorView): void {
   const { name, lentTo } = turn.state.config
   turn.send(view.peer, {
     resume: {
-      name,
+      // a machine's name often names its owner
+      name: coordinatorDenied(turn.state, view.peer) === undefined ? name : undefined,
       invitation: lentTo?.get(view.peer)?.invitation,
       // heartbeats list the rest
       live: liveAttempts(turn.state, view.peer).slice(0, MAX_ATTEMPTS_PER_MESSAGE),

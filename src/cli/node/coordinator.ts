@@ -140,7 +140,10 @@ async function runCoordinator(given: CoordinatorCommand): Promise<void> {
     { peerId, addresses, apiUrl },
     present(
       `coordinator ${peerId}`,
-      ...joinLines(addresses, command.ownCluster?.ownOnly === true),
+      ...joinLines(addresses, {
+        ownOnly: command.ownCluster?.ownOnly === true,
+        admitsAnyone: command.admit === 'anyone' || common.reach?.networkKey !== undefined
+      }),
       ...takenLines(port?.taken, `this coordinator has ${port?.port}`),
       `  API: ${apiUrl}`,
       remoteApiUrl !== undefined && `  API for other machines: ${reachableUrl(remoteApiUrl, command.apiListen?.host)}`,

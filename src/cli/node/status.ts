@@ -87,7 +87,7 @@ function nodeLines(node: NodeStatus): string[] {
       .filter(({ code }) => !shown.includes(code))
       .flatMap(({ code, text, remedy }) => [colours.yellow(`  ${code}: ${text}`), `    what to do: ${remedy}`]),
     ...connectionLines,
-    ...joinLines(node.addresses, node.ownOnly)
+    ...joinLines(node.addresses, node)
   )
 }
 

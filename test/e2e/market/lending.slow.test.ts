@@ -146,7 +146,7 @@ async function admitSecondLabOnlyByInvitation(): Promise<void> {
   const port = Number(/\/tcp\/(\d+)/.exec(addresses[0] ?? '')?.[1])
   await machines.internet.forward(SECOND, port)
   const peers = `--peer ${machines.ipOf(LAB)}:4600 --peer ${machines.ipOf(SECOND)}:${port}`
-  machines.start(`exec nightshift coordinator ${peers} >coordinator.log 2>&1`, { on: STRANGER })
+  machines.start(`exec nightshift coordinator --admit anyone ${peers} >coordinator.log 2>&1`, { on: STRANGER })
   await vi.waitFor(async () => {
     const { coordinators } = await json<WorkerStatus>(SECOND, 'status')
     expect(coordinators.map(it => it.rejection?.code ?? it.admitted).sort()).toEqual(['OWNER_DENIES', true])
