@@ -119,10 +119,9 @@ function jobLines(
   rerun: Rerun | undefined
 ): string[] {
   const { confidence, checks } = statement
-  const asked = confidence.asked === undefined ? 'no sampling' : `${confidence.asked} % asked for`
   const level = apps.some(app => app.isPlausibilityOnly === true)
     ? 'none: results are only plausible'
-    : `${confidence.achieved ?? 'none'} % in the long run, ${asked}`
+    : `${confidence.achieved ?? 'none'} % in the long run, ${confidence.asked} % asked for`
   const paidWorkers = statement.workers.filter(({ paid }) => paid !== '0').length
   const appText = ({ name, appHash }: (typeof apps)[number], place: number): string =>
     `${counted(decidedBy[place] ?? 0, 'chunk')} by ${name} (${appHash.slice(0, 12)})`

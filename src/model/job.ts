@@ -155,8 +155,10 @@ export interface JobChecks {
 }
 
 interface VerificationView {
-  /** percent, if the job samples results; absent if it checks every untrusted one, or has fixed replicas */
-  readonly confidence?: number | undefined
+  /** percent: the share of correct results that the job promises in the long run */
+  readonly confidence: number
+  /** only a sample of proven workers' results is checked */
+  readonly isSampled?: true
   readonly trust: string
   readonly checks: JobChecks
   /** what was checked in this job; absent before any result, and in jobs of earlier releases */

@@ -30,8 +30,8 @@ export const JobStatementSchema = Type.Object(
     /** decides which results are audited; absent while the job can be retried */
     seed: Type.Optional(Type.String({ maxLength: 128 })),
     seedHash: Sha256,
-    /** percent: as requested, if the job asked for sampling, and as computed from the lines */
-    confidence: Type.Object({ asked: Type.Optional(Type.Number()), achieved: Type.Optional(Type.Number()) }, closed),
+    /** percent: as promised, and as computed from the lines */
+    confidence: Type.Object({ asked: Type.Number(), achieved: Type.Optional(Type.Number()) }, closed),
     /** numbers of lines; `decided` and `failed` are among the chunks */
     batches: Count,
     chunks: Count,

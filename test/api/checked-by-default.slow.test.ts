@@ -29,11 +29,11 @@ async function run(request: Pick<RunRequest, 'config' | 'reuse'>) {
 it('checks every result of a job that states no confidence, also where an earlier job sampled them', async () => {
   // at this confidence, one pass proves a worker
   const sampled = await run({ config: { confidence: 80 } })
-  expect(sampled.verification.confidence).toBe(80)
+  expect(sampled.verification).toMatchObject({ confidence: 80, isSampled: true })
   const unchecked = sampled.verification.coverage?.proven ?? 0
   expect(unchecked).toBeGreaterThan(0)
   const { verification, reuse } = await run({ reuse: sampled.id })
-  expect(verification.confidence).toBeUndefined()
+  expect(verification.isSampled).toBeUndefined()
   expect(verification.coverage).toMatchObject({ proven: 0, unverified: 0, maxWrong: 0 })
   expect(reuse?.chunks).toBeLessThanOrEqual(12 - unchecked)
 })

@@ -31,7 +31,7 @@ export async function benchLongTasks(): Promise<void> {
 
 async function report(pool: VolunteerPool, title: string, tasks: number, seconds: number): Promise<void> {
   await pool.machines.output(`seq -f '${seconds} line %.0f' ${tasks * LINES} >input.txt`)
-  const options = `--partitioner lines --param partitioner.count=${LINES} --input input.txt`
+  const options = `--partitioner lines --param partitioner.count=${LINES} --input input.txt --confidence 99`
   const { executions, referenceRuns, chunks, strikes, verification } = await pool.run('compress', options, 3600)
   assert.equal(chunks.done, tasks)
   await pool.machines.output('cat out/*.bz2 | bzip2 -d | cmp - input.txt')

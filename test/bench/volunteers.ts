@@ -9,7 +9,7 @@ import { UserMachines } from '../support/user-machines.ts'
 import { VolunteerPool } from '../support/volunteers.ts'
 import { benchLongTasks } from './long-tasks.ts'
 
-const SEEDS = '--partitioner lines --param partitioner.count=1 --input seeds.txt'
+const SEEDS = '--partitioner lines --param partitioner.count=1 --input seeds.txt --confidence 99'
 const ROUNDS = 5
 const COMPARATOR = 'dist/engines/programs/compare.js'
 const NUMPY = ['/usr/bin/python3', join(ROOT, 'test/bench/compare.py')]

@@ -253,10 +253,11 @@ function disputeText({ chunk, machines, first, largest }: Dispute): string {
 }
 
 /** Confidence is 100% minus the mean probability that a verified result is wrong. */
-function confidenceOf({ replicas, verification: { confidence, achieved, trust, plausibleOnly } }: JobView): string {
+function confidenceOf({ replicas, verification }: JobView): string {
+  const { confidence, isSampled, achieved, trust, plausibleOnly } = verification
   if (plausibleOnly === true) return `none: results are only plausible, trust ${trust}`
   let asked = 'every untrusted result is checked'
-  if (confidence !== undefined) asked = `${confidence} % asked for`
+  if (isSampled === true) asked = `${confidence} % asked for`
   if (replicas !== undefined) asked = `${replicas} must agree`
   if (achieved === 0) return `not verified, ${asked}, trust ${trust}`
   return `${achieved === undefined ? 'none reached yet' : `${achieved} % in the long run`}, ${asked}, trust ${trust}`

@@ -32,7 +32,7 @@ import { LONG_OUTPUT_LIST_FILES, acquireUserPermit } from './user-permits.ts'
 import { isAuthoritative } from '../verification/attempt-policy.ts'
 import { ignoresPosition } from '../../model/chunk-position.ts'
 import { determinismOf, uncheckedFilesOf, usesComparator } from '../../model/job-comparison.ts'
-import { sampledConfidenceOf } from '../verification/policy.ts'
+import { BASE_CONFIDENCE } from '../../verification/worker-reputation.ts'
 import { hasPlausibleResults, isPlausibilityOnly, isSampled } from '../../model/checker-config.ts'
 import { verdictOn } from '../verification/pipeline/result-groups.ts'
 
@@ -100,7 +100,6 @@ function statementOf(
   peers: readonly string[]
 ): JobStatement {
   const { id, state, spec, seed } = record
-  const asked = sampledConfidenceOf(spec)
   const achieved = hasPlausibleResults(spec) ? undefined : sums.achieved()
   return {
     job: id,
@@ -114,7 +113,7 @@ function statementOf(
     // a failed job can be retried, and its seed would make the audit draws predictable
     ...(state === 'FAILED' ? {} : { seed }),
     seedHash: createHash('sha256').update(seed).digest('hex'),
-    confidence: { ...(asked === undefined ? {} : { asked }), ...(achieved === undefined ? {} : { achieved }) },
+    confidence: { asked: spec.config.confidence ?? BASE_CONFIDENCE, ...(achieved === undefined ? {} : { achieved }) },
     ...sums.totals(),
     released: record.open?.released || undefined,
     ...evidenceOf(record),

@@ -9,12 +9,12 @@ import type { EngineChoice, JobView, JobWarning } from '../../model/job.ts'
 import type { Reason } from '../../model/reasons.ts'
 import { jobEnded, jobFinal } from '../../model/states.ts'
 import type { Evidence } from '../../verification/evidence.ts'
-import { isBanned, isHostName, newWorkerReputation } from '../../verification/worker-reputation.ts'
+import { BASE_CONFIDENCE, isBanned, isHostName, newWorkerReputation } from '../../verification/worker-reputation.ts'
 import { channelOf, postedTo } from '../billing/receipts.ts'
 import { isTrusted } from '../verification/trust.ts'
 import type { Job, JobRecord } from '../job-state.ts'
 import type { CoordinatorState, Incident } from '../state.ts'
-import { sampledConfidenceOf } from '../verification/policy.ts'
+import { samplesResults } from '../verification/policy.ts'
 import { achievedConfidence, verificationWarnings } from '../verification/pipeline/summary.ts'
 import { leaseCounts } from './machine-load.ts'
 import { timeLeft } from './time-left.ts'
@@ -73,7 +73,8 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
     priority: record.spec.config.priority ?? 0,
     ...(record.spec.config.replicas === undefined ? {} : { replicas: record.spec.config.replicas }),
     verification: {
-      confidence: sampledConfidenceOf(record.spec),
+      confidence: record.spec.config.confidence ?? BASE_CONFIDENCE,
+      ...(samplesResults(job) ? { isSampled: true } : {}),
       trust: record.spec.config.trust,
       checks: { ...record.checks },
       ...(achieved === undefined ? {} : { achieved }),

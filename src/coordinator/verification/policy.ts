@@ -3,9 +3,8 @@ import type { CoordinatorState, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { comparesByClass } from './comparability.ts'
 import { TRUSTED_AUDIT_RATE } from '../../verification/audit-draw.ts'
-import { auditRate, BASE_CONFIDENCE } from '../../verification/worker-reputation.ts'
+import { auditRate } from '../../verification/worker-reputation.ts'
 import { isProven, isTrusted, passesFor, reputationLevelOf } from './trust.ts'
-import type { JobSpec } from '../../model/job.ts'
 import { isSampled } from '../../model/checker-config.ts'
 
 /**
@@ -55,16 +54,9 @@ export function hasSampledChecker({ record }: Job): boolean {
   return isSampled(record.spec.app.manifest)
 }
 
-/** The confidence that sampling aims at, percent. Undefined unless the job or its app's checker asks for sampling. */
-export function sampledConfidenceOf({ app, config }: JobSpec): number | undefined {
-  if (isSampled(app.manifest)) return config.confidence ?? BASE_CONFIDENCE
-  if (app.manifest.determinism === 'self-checked' || config.replicas !== undefined) return undefined
-  return config.confidence
-}
-
-/** True when a proven worker's result can be accepted although nothing has checked it. */
-export function samplesResults({ record }: Job): boolean {
-  return sampledConfidenceOf(record.spec) !== undefined
+/** True when a proven worker's result can be accepted unchecked: the job or its app's checker must ask for that. */
+export function samplesResults(job: Job): boolean {
+  return hasSampledChecker(job) || (isAdaptive(job) && job.record.spec.config.confidence !== undefined)
 }
 
 /** True when no untrusted result is accepted until another host has given it too, whatever its worker's reputation. */

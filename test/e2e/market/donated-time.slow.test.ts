@@ -62,15 +62,15 @@ describe.runIf(process.getuid?.() === 0 && BUSYBOX !== undefined && process.arch
     expect(Number(await machines.output('ls soon | wc -l'))).toBeLessThan(30)
   })
 
-  it('run a long task about once, and find no fault with the coordinator', async () => {
+  it('run a long task about once under sampling, and find no fault with the coordinator', async () => {
     await pool.writeApp(
       'copy',
       'read n <"$TASK_DIR/data.bin"; [ $n -lt 1000 ] || sleep 31; echo $n >"$TASK_RESULTS_DIR/$n"'
     )
     await machines.output('seq 300 >numbers.txt')
-    await pool.run('copy', EACH_LINE)
+    await pool.run('copy', `${EACH_LINE} --confidence 99`)
     await machines.output('seq 1001 1016 >numbers.txt')
-    const job = await pool.run('copy', EACH_LINE)
+    const job = await pool.run('copy', `${EACH_LINE} --confidence 99`)
     expect(await machines.output('cat out/1*')).toBe(await machines.output('cat numbers.txt'))
     expect(job.executions).toBeLessThan(2 * 16)
     const { reputation, unfair } = (await accounts())[0] ?? {}

@@ -116,7 +116,7 @@ describe('receipts of real nodes', () => {
     )
     expect(paid[workers[2]?.peerId ?? '']).toBeUndefined()
     const described = await nightshift('job', 'describe', id, '--data', coordinatorData())
-    expect(described.stdout).toMatch(/confidence +9\d\.\d+ % in the long run, 99 % asked for/)
+    expect(described.stdout).toMatch(/confidence +9\d\.\d+ % in the long run, every untrusted result is checked/)
     expect(described.stdout).toMatch(/wrong +\S+: \d+ wrong results?, [1-9]\d* with evidence/)
     expect(described.stdout).toMatch(/receipt +[0-9a-f]{64}/)
 

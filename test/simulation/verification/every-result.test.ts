@@ -41,13 +41,13 @@ describe.each([
     expect(checkCoverageOf(record)).toMatchObject({ proven: 0, unverified: 0, maxWrong: 0 })
   })
 
-  it('runs each chunk twice among proven workers, and has a receipt that states no sampling', async () => {
+  it('runs each chunk twice among proven workers, and has a receipt without audits', async () => {
     const network = provenNetwork(1, platforms, [{}, {}, {}, {}])
     const record = run(network)
     network.quiet(1000)
     expect(record).toMatchObject({ executions: 2 * CHUNKS, referenceRuns: 0, checks: { batches: 0 } })
     const { statement } = readReceipt(await receiptOf(network, ID))
-    expect(statement.confidence.asked).toBeUndefined()
+    expect(statement).toMatchObject({ batches: 0, decided: CHUNKS })
   })
 })
 

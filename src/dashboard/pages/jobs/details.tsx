@@ -119,8 +119,8 @@ function Explained({ job }: { job: ListedJob }) {
   )
 }
 
-function confidenceText({ confidence, achieved, plausibleOnly }: JobView['verification']): string {
+function confidenceText({ confidence, isSampled, achieved, plausibleOnly }: JobView['verification']): string {
   if (plausibleOnly === true) return 'none: results are only plausible'
-  const asked = confidence === undefined ? 'no sampling' : `${confidence} %`
+  const asked = isSampled === true ? `${confidence} %` : 'no sampling'
   return `${asked}${achieved === undefined ? '' : `, ${short(achieved)} % in the long run`}`
 }
