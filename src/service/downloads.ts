@@ -14,7 +14,7 @@ interface AwaitedJob {
   readonly missing: Set<string>
 }
 
-export class Downloads {
+export class OutputDownloads {
   readonly #coordinator: Pick<CoordinatorAccess, 'jobs' | 'noteFetched'>
   /** by job id */
   readonly #awaited = new BoundedMap<string, AwaitedJob>(MAX_AWAITED_JOBS)

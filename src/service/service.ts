@@ -26,7 +26,7 @@ import { Uploads } from './uploads.ts'
 import { Webhooks } from './webhooks.ts'
 import { LabPage } from './lab-page.ts'
 import type { ProblemList } from './problems/problems.ts'
-import { Downloads } from './downloads.ts'
+import { OutputDownloads } from './downloads.ts'
 
 export interface ServiceOptions {
   readonly dataDir: string
@@ -103,7 +103,7 @@ export interface Service extends ServiceParts {
   readonly orders: Orders
   readonly openJobs: OpenJobs
   readonly jobList: JobList
-  readonly downloads: Downloads
+  readonly downloads: OutputDownloads
   readonly pipelines: Pipelines
   /** apps and engines */
   readonly catalog: Catalog
@@ -167,7 +167,7 @@ export async function openService(
     orders,
     openJobs: new OpenJobs({ jobs, access: coordinator.openJobs, list: jobList, orders, rights }),
     jobList,
-    downloads: new Downloads(coordinator),
+    downloads: new OutputDownloads(coordinator),
     pipelines: new Pipelines({ jobs, list: jobList, log }),
     catalog,
     rights,

@@ -2,11 +2,11 @@ import { json } from 'node:stream/consumers'
 import { NightshiftError } from '../../model/errors.ts'
 import { type Address, connect, findCoordinator } from '../../sdk/client/connect.ts'
 import { requestOf, type RunRequest } from '../../sdk/jobs/run-request.ts'
-import type { Intent } from '../../sdk/jobs/build-job.ts'
+import type { JobIntent } from '../../sdk/jobs/build-job.ts'
 
 interface Preparation {
   readonly request?: RunRequest
-  readonly intent?: Intent
+  readonly intent?: JobIntent
   readonly address?: Address
   readonly dataDir?: string
 }

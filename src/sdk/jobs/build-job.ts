@@ -20,11 +20,11 @@ export type LocalJob = Omit<JobRequest, BlockKind> & { readonly [Kind in BlockKi
 }
 
 /** With `run`, the request starts a new job, unless the one with `jobId` has started. */
-export type Intent = Pick<JobRequest, 'run' | 'jobId'>
+export type JobIntent = Pick<JobRequest, 'run' | 'jobId'>
 
 interface BuildOptions extends SendOptions {
   /** has the coordinator check the request first; absent if the uploads are not for a whole job */
-  readonly intent: Intent | undefined
+  readonly intent: JobIntent | undefined
   /** throws if a directory must not go to this coordinator */
   readonly approve: (blockDir: BlockDirectory) => Promise<void>
   /** called with each block after filtering */

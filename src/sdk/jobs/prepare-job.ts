@@ -18,7 +18,7 @@ import type { BlockKind, DataLocation, Template } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { addressOf, isRemote, locationOf } from '../../model/address.ts'
 import { defaultJobName } from '../../model/job-name.ts'
-import { buildJob, type Intent } from './build-job.ts'
+import { buildJob, type JobIntent } from './build-job.ts'
 import { approveSharing, blockToSend } from '../approval/sharing.ts'
 import type { JobOptions } from './options.ts'
 import { mergeParams } from './params.ts'
@@ -215,7 +215,7 @@ export async function uploadJob(
   client: Nightshift,
   job: PreparedJob,
   signal: AbortSignal,
-  intent: Intent = {}
+  intent: JobIntent = {}
 ): Promise<JobRequest> {
   const { options, template } = job
   const { input, out, secret, outSecret = secret } = options

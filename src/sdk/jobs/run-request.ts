@@ -9,7 +9,7 @@ import { locationOf } from '../../model/address.ts'
 import type { BlockKind } from '../../model/block.ts'
 import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
 import { UNATTENDED } from '../frontend.ts'
-import { buildJob, type Intent } from './build-job.ts'
+import { buildJob, type JobIntent } from './build-job.ts'
 import { sendableBlock } from './sending.ts'
 import { readBlockDir } from './block-name.ts'
 
@@ -31,7 +31,7 @@ export interface RunRequest extends Omit<JobRequest, 'jobId' | 'run' | 'files'> 
 export async function requestOf(
   client: ApiClient,
   { input, output, secret, hidden, allowProcessIsolation, ...request }: RunRequest,
-  intent?: Intent
+  intent?: JobIntent
 ): Promise<JobRequest> {
   const dataSource = typeof input === 'string' ? locationOf(input, secret) : undefined
   const dataDestination = output === undefined ? undefined : locationOf(output, secret)
