@@ -50,13 +50,11 @@ function DropBlock() {
   const push = async (dir: ReturnType<typeof droppedDirectory>): Promise<void> => {
     try {
       const { name, files } = await dir
-      const { kind, data, leftOut } = await packBlockUpload(files)
+      const { kind, data } = await packBlockUpload(files)
       // Ask now: no approval is requested for blocks already on the coordinator.
       const { isUnisolated } = await requestApi<{ isUnisolated: boolean }>('GET', '/v1/computing/status')
       if (isUnisolated && !isTrusted(UNISOLATED)) return
-      const hidden =
-        leftOut === undefined ? '' : `. Hidden files such as ${leftOut} need "nightshift app push --hidden"`
-      const [path, done] = [`/v1/dev/${kind}`, `Pushed and ready to use${hidden}`]
+      const [path, done] = [`/v1/dev/${kind}`, 'Pushed and ready to use']
       // That approval covers all other risks.
       await requestApi('POST', path, isUnisolated ? { data } : { data, untrustedFolder: name }).then(
         () => showDone(done),

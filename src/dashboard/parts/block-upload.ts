@@ -48,19 +48,19 @@ const fileOf = async (entry: FileSystemFileEntry): Promise<File> =>
 interface Packed {
   readonly kind: 'apps' | 'engines'
   readonly data: string
-  /** an excluded hidden file that the app may need */
-  readonly leftOut: string | undefined
 }
 
 /**
  * Packs a block directory for the API and detects its kind. Hidden files are excluded, since untrusted workers may
- * receive the app. Throws a user-facing error if it is not a block.
+ * receive the app. Throws a user-facing error if it is not a block, or if the app may need such a file.
  */
 export async function packBlockUpload(all: readonly DirectoryFile[]): Promise<Packed> {
   const files = all.filter(({ path }) => !isHiddenInApp(path))
   const leftOut = all.find(({ path }) => isHiddenInApp(path) && /^app\/(?!.*\.(DS_Store$|git\/))/.test(path))?.path
   const manifest = files.find(({ path }) => path === 'manifest.json')
   if (manifest === undefined) throw new Error('This directory has no manifest.json, so it is not an app or engine')
+  if (leftOut !== undefined)
+    throw new Error(`It has hidden files, such as ${leftOut}: use "nightshift app push" with --hidden or --no-hidden`)
   if (files.reduce((sum, { file }) => sum + file.size, 0) > MAX_BYTES)
     throw new Error('This directory is too large for the browser: use "nightshift app push" instead')
   const text = (await manifest.file.text()).toLowerCase()
@@ -71,5 +71,5 @@ export async function packBlockUpload(all: readonly DirectoryFile[]): Promise<Pa
     )
   )
   const url = await dataUrlOf(new Blob([tar as Uint8Array<ArrayBuffer>]), 'The directory could not be read')
-  return { kind, data: url.slice(url.indexOf(',') + 1), leftOut }
+  return { kind, data: url.slice(url.indexOf(',') + 1) }
 }
