@@ -353,6 +353,9 @@ export interface CommandResult {
   readonly outsideRuns?: number | undefined
   /** this run was observed to connect to something */
   readonly hasConnected?: boolean | undefined
+  /** the last bytes of a stream that is too large to be inline */
+  readonly stdoutEnd?: OutputTail | undefined
+  readonly stderrEnd?: OutputTail | undefined
   /** set if `stderr` is too large to be inline, and ends with a complaint of a missing file */
   readonly missesFile?: boolean | undefined
   /** what differed from a run in the shell, for the user */

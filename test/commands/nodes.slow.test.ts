@@ -86,6 +86,14 @@ describe.each(['local', 'remote'] as const)('placement %s', placement => {
   })
 })
 
+it("keeps the end of a failed command's long output in the job's log and error", async () => {
+  const { id } = await cluster.run({ ...LOCAL, tries: 1 }, shell('seq 100000 >&2; echo the real cause >&2; false'))
+  const job = `/v1/computing/jobs/${id}`
+  expect((await cluster.api.call('GET', job)).job.run.error.message).toContain('the real cause')
+  expect(await cluster.api.call('GET', `${job}/logs`)).toMatch(/not logged.*100000.*the real cause/)
+  await cluster.api.call('DELETE', job)
+})
+
 it('retries from the original files, and lists the failure with its machine', async () => {
   const { id, results } = await cluster.run(
     { ...LOCAL, tries: 2 },

@@ -3,10 +3,13 @@ import { appendFileSync, createReadStream, createWriteStream, readFileSync, type
 import { rename } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
-import { type ContentRef } from '../../model/command.ts'
+import { withRandomAccess } from '../../fs/read-at.ts'
+import type { ContentRef, OutputTail } from '../../model/command.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { osPath } from '../../util/os-string.ts'
 import { removeEntry } from '../shared/tree.ts'
+
+const LOGGED_END_BYTES = 8 * 1024
 
 const MAX_INLINE_BYTES_PER_RESULT = 256 * 1024
 export const NO_CONTENT: ContentRef = { size: 0, data: '' }
@@ -101,6 +104,13 @@ export class OutputCapture {
   /** All of a short stream, the end of a long one. */
   get tail(): string {
     return Buffer.concat(this.#pieces).toString()
+  }
+
+  /** The end of a stream that is too long to be inline, for the job's log. */
+  get end(): OutputTail | undefined {
+    if (this.#blob === undefined) return undefined
+    const offset = Math.max(0, this.size - LOGGED_END_BYTES)
+    return { offset, data: withRandomAccess(this.path, read => read(offset, LOGGED_END_BYTES)).toString('base64') }
   }
 
   get content(): ContentRef {

@@ -219,6 +219,8 @@ export class Slot {
       ...observed,
       stdout: stdout.content,
       stderr: stderr.content,
+      stdoutEnd: stdout.end,
+      stderrEnd: stderr.end,
       notes,
       discarded
     }

@@ -46,8 +46,10 @@ export function withRemoteHint(result: CommandResult): CommandResult {
   return { ...result, notes: [...(result.notes ?? []), hint] }
 }
 
-export function describeFailure({ failure, error, exitCode, ownExitCode, stderr }: CommandResult): string {
-  const line = errorLine(inlineText(stderr))
+export function describeFailure({ failure, error, exitCode, ownExitCode, stderr, stderrEnd }: CommandResult): string {
+  const line = errorLine(
+    stderrEnd === undefined ? inlineText(stderr) : Buffer.from(stderrEnd.data, 'base64').toString()
+  )
   return failure?.message ?? error ?? `exit code ${ownExitCode ?? exitCode}${line === '' ? '' : `: ${line}`}`
 }
 

@@ -138,7 +138,12 @@ export class JobRecorder {
     for (const stream of STREAMS) {
       if (result[stream].size === 0) continue
       const logged = this.#logged.get(key)?.[stream] ?? new LoggedStream()
-      this.#logs.add({ jobId: this.record.id, ...id }, worker, stream, logged.end(result[stream]))
+      this.#logs.add(
+        { jobId: this.record.id, ...id },
+        worker,
+        stream,
+        logged.end(result[stream], result[`${stream}End`])
+      )
     }
     this.#logs.attemptEnded({ jobId: this.record.id, ...id })
     this.#logged.delete(key)

@@ -169,6 +169,8 @@ export class PersistentSlot {
       processId: process.id,
       stdout: output.stdout.content,
       stderr: output.stderr.content,
+      stdoutEnd: output.stdout.end,
+      stderrEnd: output.stderr.end,
       replies: batch.replies.complete(),
       changes: changeSet.changes,
       discarded: changeSet.discarded.filter(path => !PROCESS_FILE.test(path)),

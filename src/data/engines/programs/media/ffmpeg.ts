@@ -1,5 +1,5 @@
 import { call, CallFailure, type ProgramFile, ReportedFailure } from '../program.ts'
-import { withRandomAccess } from '../read-at.ts'
+import { withRandomAccess } from '../../../../fs/read-at.ts'
 
 export interface Media {
   readonly seconds: number

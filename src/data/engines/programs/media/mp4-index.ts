@@ -1,4 +1,4 @@
-import { type ReadAt, withRandomAccess } from '../read-at.ts'
+import { type ReadAt, withRandomAccess } from '../../../../fs/read-at.ts'
 import type { Stream } from './ffmpeg.ts'
 import type { PacketTiming } from './packets.ts'
 

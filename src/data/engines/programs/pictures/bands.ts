@@ -1,5 +1,5 @@
 import { appendFileSync, writeFileSync } from 'node:fs'
-import { withRandomAccess } from '../read-at.ts'
+import { withRandomAccess } from '../../../../fs/read-at.ts'
 import { type Area, pixelBytes, type PixelFormat, SAMPLES, type Size } from './pixels.ts'
 import type { TiffLayout } from './tiff-layout.ts'
 import { numbersOf, PHOTOMETRIC, TAG } from './tiff.ts'

@@ -9,7 +9,7 @@ import { convert, pixelBytes, type PixelFormat, SAMPLES, type Size } from './pix
 import { INTERPRETATION, isLayoutTag } from './tags.ts'
 import { TiffLayout } from './tiff-layout.ts'
 import { numbersOf, readTags, type Resolution, TAG, type TiffPage, writeTiff } from './tiff.ts'
-import { withRandomAccess } from '../read-at.ts'
+import { withRandomAccess } from '../../../../fs/read-at.ts'
 import { NightshiftError } from '../../../../model/errors.ts'
 
 /** Images are read in strips, so this bounds time, not memory. */

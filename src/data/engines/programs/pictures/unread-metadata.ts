@@ -1,4 +1,4 @@
-import { type ReadAt, withRandomAccess } from '../read-at.ts'
+import { type ReadAt, withRandomAccess } from '../../../../fs/read-at.ts'
 
 /** Names the PNG chunks and JPEG segments that sharp neither applies nor reports. */
 export function unreadMetadata(path: string, format: string): readonly string[] {

@@ -1,7 +1,7 @@
 import { createReadStream } from 'node:fs'
 import { finalEnds, LF, MAX_RECORD_BYTES, recordTooLong, tableBlocks } from '../../input/records.ts'
 import type { ProgramFile } from '../program.ts'
-import { withRandomAccess } from '../read-at.ts'
+import { withRandomAccess } from '../../../../fs/read-at.ts'
 
 // DuckDB may silently drop a CSV row that is longer than its buffer, so the bound that it is given must be true.
 

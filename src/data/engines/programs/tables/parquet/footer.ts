@@ -1,7 +1,7 @@
 import { appendFileSync, truncateSync } from 'node:fs'
 import { errorMessage } from '../../../../../model/errors.ts'
 import { type ProgramFile, ReportedFailure } from '../../program.ts'
-import { withRandomAccess } from '../../read-at.ts'
+import { withRandomAccess } from '../../../../../fs/read-at.ts'
 import { Input, Struct } from './thrift.ts'
 
 // A Parquet file ends with a footer that names and types its columns. DuckDB maps these to its own names and types,
