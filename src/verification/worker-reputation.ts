@@ -372,7 +372,7 @@ export function policyOf(confidence = BASE_CONFIDENCE): Policy {
  * | level | who | how its chunks run |
  * |---|---|---|
  * | trusted | named by the coordinator's owner | once |
- * | established | enough passes for this app | twice; where results are sampled, once, in batches of which some are audited |
+ * | established | enough passes for this app | twice; under sampling once, in batches of which some are audited |
  * | probation | everyone else | with others, until they are credible together |
  * | banned | two strikes that are not offset | not at all |
  */

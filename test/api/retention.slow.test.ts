@@ -53,7 +53,10 @@ it('keeps a job until its user has downloaded all of its output', async () => {
 
 it.each(['links', 'archive', 'job get'])('counts a download through %s', async way => {
   const job = await ended(`${way[0]}1 ${way[0]}2`)
-  const listing = await network.api.call('GET', `/v1/computing/jobs/${job.id}/results`)
+  const listing: { results: { link: string }[]; archive: string } = await network.api.call(
+    'GET',
+    `/v1/computing/jobs/${job.id}/results`
+  )
   expect(await expires(job)).toBe(false)
   if (way === 'links') for (const { link } of listing.results) await (await fetch(link)).bytes()
   if (way === 'archive') await (await fetch(listing.archive)).bytes()

@@ -26,7 +26,7 @@ async function loggedInMachine() {
   }
   await succeed(['login', lab.coordinator.apiUrl], key)
   /** The user that commands run as, which is `ada` at the lab, or else their error. */
-  const target = async (): Promise<string | { code: string; remedy: string }> => {
+  const target = async (): Promise<unknown> => {
     const { user, error } = JSON.parse((await machine.run(['auth', '--output', 'json'])).stdout)
     return user ?? error
   }

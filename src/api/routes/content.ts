@@ -21,7 +21,10 @@ const Lent = Type.Object({
 const Stored = Type.Object({ sha256: Type.String(), size: Type.Integer() })
 
 /** Content-addressed files of jobs and blocks, so that clients upload each only once. */
-export function contentRoutes(server: Routes, { coordinator: { content }, rights, commands, downloads }: NodeService): void {
+export function contentRoutes(
+  server: Routes,
+  { coordinator: { content }, rights, commands, downloads }: NodeService
+): void {
   server.register(async (scope: Routes) => {
     streamRequestBodies(scope)
     scope.put(

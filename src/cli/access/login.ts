@@ -23,7 +23,7 @@ export function define(command: Command, run: Run): void {
   withOutput(command)
     .argument(
       '[address]',
-      'an invitation, a login code (- reads it from stdin), or an address like https://host:4800; default: the last login'
+      'an invitation, a login code (- reads stdin), or an address like https://host:4800; default: the last one'
     )
     .option('--ca <file>', 'CA certificate to trust, for a self-signed coordinator')
     .option('--key-file <file>', 'read the API key from this file; default: prompt or stdin')

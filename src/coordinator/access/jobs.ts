@@ -13,7 +13,7 @@ import {
   type JobView
 } from '../../model/job.ts'
 import { predecessorGone, type Readiness } from '../../model/pipeline.ts'
-import { checkResultNames, inputPathOf } from '../../model/result-names.ts'
+import { inputPathOf } from '../../model/result-names.ts'
 import type { BlobRef } from '../../model/services.ts'
 import { jobEnded, jobFinal, type JobState } from '../../model/states.ts'
 import { chunkTaskId } from '../../model/task.ts'
@@ -27,7 +27,6 @@ import { countChunks, countListed } from '../io/partition.ts'
 import {
   requireUnusedId,
   resolveAssembly,
-  resolveJobRequest,
   resolveReplacementApp,
   resolveSettings,
   type AuthorizationCheck,
@@ -55,9 +54,7 @@ import { awaitedFault } from '../passing-faults.ts'
 import type { AbortAfter } from '../../model/job.ts'
 import { MAX_STOP_MS } from '../job-stop.ts'
 import { JobChangeSignal } from './job-change-signal.ts'
-import { checkFunds } from '../billing/funds.ts'
-import { learnFromEarlierJobs } from '../scheduling/work-left.ts'
-import { Turn } from '../turn.ts'
+import { recordForRequest, requireAffordable } from './job-requests.ts'
 
 /** How long to wait for a pending receipt. */
 const RECEIPT_TIMEOUT_MS = 60_000
@@ -90,7 +87,7 @@ export class JobAccess {
   }
 
   async submit(request: Submission, submitter?: Submitter): Promise<JobView> {
-    const record = await this.#resolve(request, submitter)
+    const record = await recordForRequest(this.#io, request, submitter)
     submitter?.requireRight?.()
     const bytes = JSON.stringify(record.spec).length
     await this.#io.reserve.record(bytes, async () => {
@@ -103,22 +100,9 @@ export class JobAccess {
    * Throws what a submission would, as far as that is known before anything is uploaded.
    * @param needsFunds false for a request that may start no new job
    */
-  async check(
-    request: Submission,
-    submitter: Required<Pick<Submitter, 'user' | 'unsent'>>,
-    needsFunds: boolean
-  ): Promise<void> {
-    const { state, clock } = this.#io
-    const job = newJob(await this.#resolve(request, submitter))
-    if (!needsFunds) return
-    learnFromEarlierJobs(state, job)
-    checkFunds(new Turn(state, clock.now()), job)
-  }
-
-  async #resolve(request: Submission, submitter?: Submitter): Promise<JobRecord> {
-    const record = await resolveJobRequest(this.#io, request, submitter)
-    checkResultNames(record.spec, record.spec.source)
-    return record
+  async check(request: Submission, submitter: Submitter, needsFunds: boolean): Promise<void> {
+    const record = await recordForRequest(this.#io, request, submitter)
+    if (needsFunds) requireAffordable(this.#io, record)
   }
 
   async #begin(record: JobRecord): Promise<void> {
@@ -138,7 +122,7 @@ export class JobAccess {
     chunks: number | undefined,
     signal: AbortSignal
   ): Promise<JobPlan> {
-    const record = await this.#resolve(request, submitter)
+    const record = await recordForRequest(this.#io, request, submitter)
     const { inputFrom } = record.spec
     if (inputFrom !== undefined) {
       if (this.record(inputFrom)?.state !== 'COMPLETED')

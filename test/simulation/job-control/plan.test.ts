@@ -115,8 +115,8 @@ describe('a plan', () => {
 
   it('gives the cost of checking every result and of sampling', () => {
     const network = networkOf({ w1: { taskMs: 100 }, w2: { taskMs: 100 }, w3: { taskMs: 100 } })
-    const byDefault = plan(network, { replicas: undefined, confidence: undefined } as never, 3000)
-    const sampled = plan(network, { replicas: undefined, confidence: 99 } as never, 3000)
+    const byDefault = plan(network, { replicas: undefined, confidence: undefined }, 3000)
+    const sampled = plan(network, { replicas: undefined, confidence: 99 }, 3000)
     const costOf = ({ executions, price }: typeof sampled) => ({
       executions: executions.typical,
       price: price.total.typical
