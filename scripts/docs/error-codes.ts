@@ -18,7 +18,10 @@ export const ERRORS: Readonly<Record<ErrorCode, Explanation>> = {
     'This version was pushed with different content, which jobs may rely on.',
     'Raise `version`, or use `app push --force`.'
   ],
-  NS_E_TEMPLATE_INVALID: ['The template is missing or invalid.', 'Check `--template`, or fix the file.'],
+  NS_E_TEMPLATE_INVALID: [
+    'The template is missing or invalid, or was made for the sample script of `app new`.',
+    'Check `--template`, or fix or delete the file.'
+  ],
   NS_E_PARAMS_INVALID: [
     'The parameters violate their schema, exceed 1 MiB, or expand to over 1,000,000 chunks.',
     'Fix them. Pass large data as input.'
@@ -28,8 +31,8 @@ export const ERRORS: Readonly<Record<ErrorCode, Explanation>> = {
     'Check its path and permissions. With an unclosed quote, split by lines or bytes.'
   ],
   NS_E_OUTPUT_UNWRITABLE: [
-    'The output could not be written.',
-    'Fix the cause. `job retry` then writes it without recomputing.'
+    "The output could not be written, or would replace what is not the job's.",
+    'Fix the cause, or add `--overwrite`. `job retry` then writes it without recomputing.'
   ],
   NS_E_NO_CHUNKS: ['The partitioner produced no chunks.', "Check for empty input, and the partitioner's parameters."],
   NS_E_CHUNK_HOLE: ['Chunk numbers have a gap or duplicate.', 'Number chunks consecutively from 0.'],
@@ -114,7 +117,8 @@ export const ERRORS: Readonly<Record<ErrorCode, Explanation>> = {
     'Run `doctor`. Use another engine, or `--allow-wasm` if the Python standard library suffices.'
   ],
   NS_E_PACKAGES: [
-    'Packages in `requirements.txt` could not be fetched, or have no wheel for WebAssembly.',
+    'Packages in `requirements.txt` could not be fetched, have no wheel for WebAssembly, ' +
+      'or include numpy without `allow_int32`.',
     'Check `python3 -m pip`. For other packages use the `docker` or `host` platform.'
   ],
   NS_E_ISOLATION: [
@@ -122,7 +126,10 @@ export const ERRORS: Readonly<Record<ErrorCode, Explanation>> = {
     'Install bubblewrap, or approve the access. `--allow-process-isolation` runs apps with your privileges; ' +
       'workers accept it only on a private network.'
   ],
-  NS_E_BLOB_MISSING: ['No content with this hash is stored.', 'Upload or request it again.'],
+  NS_E_BLOB_MISSING: [
+    'No content with this hash is stored, or an open job has released results and so has no output.',
+    'Upload or request it again, or use the copies that you have kept.'
+  ],
   NS_E_BLOB_CORRUPT: ['The content did not match its hash and was discarded.', 'Fetch it again, or from another peer.'],
   NS_E_PATH_UNSAFE: [
     'A path escapes its directory, is not portable, or conflicts with an existing entry.',
