@@ -3,8 +3,8 @@
 import type { CommandJobSpec } from '../../model/command.ts'
 import type { Variables } from '../../model/task.ts'
 
-const SECRET_NAME =
-  /(^|_)(\w*(SECRET|TOKEN|PASSWORD|PASSWD|PASSPHRASE|APIKEY)|KEY|PASS|PAT|AUTH|COOKIE|CREDENTIALS?)(_|$)|_PWD$/i
+const SECRET_WORD = /^(\w*(SECRETS?|TOKEN|PASS(WORD|WD|PHRASE)|(API|ACCESS|PRIVATE|SECRET)KEY)|KEY|PASS|PAT)\d*$/i
+const SECRET_KIND = /(^|_)(AUTH|COOKIE|CREDENTIALS?|DSN|JWT|WEBHOOK)(_|$)|_PWD$/i
 /** These say where a secret is, or which one to use. */
 const REFERENCE_NAME = /_(FILE|PATH|DIR|SOCK)$|^BASH_FUNC_/i
 const SECRET_VALUE = /:\/\/[^\s/:@]*:[^\s/@]+@|-----BEGIN [A-Z ]*PRIVATE KEY/
@@ -24,15 +24,15 @@ const PRESENCE_TESTS: readonly (readonly [before: RegExp, after: RegExp])[] = [
 ]
 const CONTEXT_BYTES = 24
 
+function isSecret(name: string, value: string): boolean {
+  if (value === '' || REFERENCE_NAME.test(name)) return false
+  return name.split('_').some(word => SECRET_WORD.test(word)) || SECRET_KIND.test(name) || SECRET_VALUE.test(value)
+}
+
 /** The variables that stay on the caller's machine. `--env` and NIGHTSHIFT_ENV name those that do not. */
 export function secretsOf({ env, forwardEnv = [] }: Pick<CommandJobSpec, 'env' | 'forwardEnv'>): Variables {
   const named = new Set([...forwardEnv, ...(env['NIGHTSHIFT_ENV'] ?? '').split(',')])
-  const isSecret = ([name, value]: [string, string]): boolean =>
-    value !== '' &&
-    !named.has(name) &&
-    !REFERENCE_NAME.test(name) &&
-    (SECRET_NAME.test(name) || SECRET_VALUE.test(value))
-  return Object.fromEntries(Object.entries(env).filter(isSecret))
+  return Object.fromEntries(Object.entries(env).filter(([name, value]) => !named.has(name) && isSecret(name, value)))
 }
 
 export function withPlaceholders(spec: CommandJobSpec, secrets: Variables): CommandJobSpec {

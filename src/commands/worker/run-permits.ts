@@ -35,8 +35,8 @@ export class RunPermits implements Permits {
   }
 
   unlock(path: string, hasChanges: boolean): void {
-    for (const [id, { intent }] of this.#requests)
-      if (!hasChanges && 'path' in intent && intent.path === path) this.#requests.delete(id)
+    for (const [id, { intent }] of hasChanges ? [] : this.#requests)
+      if ('path' in intent && intent.path === path) this.#requests.delete(id)
     this.#send?.({ type: 'unlocked', seq: this.#seq, path, hasChanges })
   }
 

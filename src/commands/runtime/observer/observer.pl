@@ -28,7 +28,7 @@ my ($S_IFMT, $S_IFREG, $S_IFDIR, $S_IFLNK) = (0xf000, 0x8000, 0x4000, 0xa000);
 my ($F_GETLK, $F_WRLCK, $F_UNLCK, $LOCK_SH_NB, $LOCK_UN) = (5, 1, 2, 5, 8);
 my ($AF_UNIX, $AF_INET, $AF_INET6, $EAGAIN, $EXDEV) = (1, 2, 10, 11, 18);
 my ($PATH_MAX, $SHORT_PATH_BYTES, $MAX_ADDRESS_BYTES) = (4096, 256, 128);
-my ($MAX_SYMLINK_DEPTH, $MAX_FILES) = (40, 100_000);
+my ($MAX_SYMLINK_DEPTH, $MAX_FILES, $MAX_FILE_CLAIMS) = (40, 100_000, 100);
 # A cached lookup also fails if anything is mounted during it. Amid constant mounts, 7 in a row have failed.
 my $CACHED_LOOKUP_TRIES = 16;
 my $LOCK_POLL_SECONDS = 0.05;
@@ -44,7 +44,7 @@ my (%files, %unrecorded, %locks, %waiting, %permitted, %own_sockets, %watches, $
 # Its exclusive creations: the names that it holds, each with the count of its changes then; those that it is removing;
 # the files that it has not asked for yet; the directories that stand in for other commands'; and what it has removed.
 my (%held_names, %vacating, %unclaimed, %stand_ins, %removed, %reported);
-my ($changes, $has_connected) = (0, 0);
+my ($changes, $has_connected, $file_claims) = (0, 0, 0);
 # The notification that is being handled.
 my $current_id;
 
@@ -226,11 +226,12 @@ sub was_removed($path) {
 }
 
 # The creation of a file that fails if the name exists. Until a command connects, it can simply run again if another has
-# created the file too, so it does not wait. After that it takes the name like a lock.
+# created the file too, so it does not wait. After that it takes the name like a lock. Each such call costs a round
+# trip, so a command that unpacks many files waits only for the first ones; the commit still finds a second creator.
 sub claim_file($path = undef, $type = 0, @) {
   return if !defined $path || $type || !$files{$path} || $path =~ $BYTECODE || was_removed($path);
   $files{$path}{is_exclusive} = 1;
-  if (!$has_connected) {
+  if (!$has_connected || ++$file_claims > $MAX_FILE_CLAIMS) {
     $unclaimed{$path} = $changes;
     return;
   }
@@ -555,7 +556,7 @@ sub run($handles, $constants, $is_killable, $scope, @directories) {
     report();
     %$_ = () for \(%files, %unrecorded, %locks, %waiting, %permitted, %own_sockets, %watches);
     %$_ = () for \(%held_names, %vacating, %unclaimed, %stand_ins, %removed, %reported);
-    ($is_active, $changes, $has_connected) = (0, 0, 0);
+    ($is_active, $changes, $has_connected, $file_claims) = (0, 0, 0, 0);
   }
 }
 
