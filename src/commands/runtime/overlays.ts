@@ -103,7 +103,11 @@ export class Overlays {
       }
       const xattrs = {
         ofUpper: async () => await launcher.xattrsBelow(`${id}/upper`),
-        ofLower: async (relative: string) => await launcher.xattrsOf(`${id}/real/${relative}`)
+        // The caller's file system shows none, and a lookup there would count as the command's.
+        ofLower: async (relative: string) =>
+          this.#layout.caller === undefined
+            ? await launcher.xattrsOf(`${id}/real/${relative}`)
+            : new Map<string, string>()
       }
       summaries.set(mount, await readUpperLayer({ target, upper, xattrs, leftovers, lower: lowerOf(mount) }, changes))
     }
