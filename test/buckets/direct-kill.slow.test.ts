@@ -38,7 +38,7 @@ it.runIf(canRun('minio'))('completes a direct job that is killed while it stages
   const job = await rig.ended(id)
   expect(job).toMatchObject({ state: 'COMPLETED', direct: {}, strikes: 0 })
   expect(runsOf(job)).toBe(COUNT)
-  expect(job.warnings, 'its own objects do not count as replaced').toEqual([expect.stringContaining('also holds 1 ')])
+  expect(job.warnings).toEqual([])
   expect(await rig.objects('out')).toEqual({ ...others, ...(await rig.expected('in')) })
   expect(await rig.objects('in')).toEqual(inputs)
 })

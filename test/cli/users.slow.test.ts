@@ -242,7 +242,7 @@ open(os.path.join(os.environ['TASK_RESULTS_DIR'], 'upper.txt'), 'w').write(text.
     const ana = (users as { id: string; spent: object }[]).find(user => user.id === 'ana')
     expect(Number(Object.values(ana?.spent ?? {})[0])).toBeGreaterThan(0)
     await runOnCoordinator('user', 'change', 'ana', '--monthly-limit', '0.000000001')
-    const refused = await command(...job)
+    const refused = await command(...job, '--overwrite')
     expect(refused).toMatchObject({ exitCode: 1, out: { error: { code: 'NS_E_FUNDS' } } })
     expect(refused.out.error.message).toMatch(/ana may cost 0\.000000001 BYC a month, and have taken 0\.\d+ BYC in 20/)
     expect(await runOnCoordinator('user', 'change', 'ana', '--monthly-limit', 'none')).toMatchObject({

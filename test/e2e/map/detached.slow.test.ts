@@ -166,7 +166,7 @@ it('retries only the failed commands of a default map, and names a changed varia
 it('saves results with a receipt that holds, and leaves out a changed file', async () => {
   const stderr = await expectOutput(
     `map 'echo {} >{}.out' ::: a b; id=$(latest)
-    job get $id --out ../got --overwrite >&2; nightshift receipt verify ../got/receipt.json --outputs ../got/outputs | grep -c unverified
+    job get $id --out ../got >&2; nightshift receipt verify ../got/receipt.json --outputs ../got/outputs | grep -c unverified
     echo x >b.out; job get $id --out ../later >&2; echo $?; cd ../later/outputs; echo */*`,
     ...[1, 1, '1/a.out']
   )
