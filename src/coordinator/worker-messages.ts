@@ -10,7 +10,7 @@ import { onDecline, onHeartbeat, onLeaseAck, onResume } from './scheduling/live-
 import { keepTaskLog } from './task-logs.ts'
 import type { Turn } from './turn.ts'
 import { onTaskFailed } from './verification/pipeline/failures.ts'
-import { askForReveal, askForReveals, onCommit } from './verification/pipeline/reveal-requests.ts'
+import { askForReveal, askForReveals, onCommit, collectResultsOf } from './verification/pipeline/reveal-requests.ts'
 import { onReveal } from './verification/pipeline/reveals.ts'
 import { noteReturnedLease } from './ephemeral.ts'
 import { onOffer } from './workers.ts'
@@ -29,7 +29,10 @@ export function handleWorkerMessage(turn: Turn, peer: string, message: Message):
   if (worker?.connected !== true) return
   if (message.offer !== undefined) onOffer(turn, worker, message.offer)
   else if (message.drain !== undefined) {
+    // once for each drain, since it visits all active chunks
+    const isNew = !worker.draining
     worker.draining = true
+    if (isNew) collectResultsOf(turn, peer)
     for (const job of state.unfinishedJobs) job.live.awards.delete(peer)
   }
   // leases

@@ -1,8 +1,8 @@
 import { BUNDLE_COMMAND, bundleRelease, installLines, TRUST_NOTICE } from '../model/bundle.ts'
-import { publicNameOf } from '../model/invitation.ts'
 import { type LabView, nameKey, type Rank, type ShownJob } from '../model/lab-page.ts'
 import type { TabTotals } from '../model/tab.ts'
 import { byId, countText, element, figure, setChildren, hoursText, progressItem, setPicture, setText } from './dom.ts'
+import { savedNames } from './names.ts'
 
 const SHOWN_RANKS = 20
 
@@ -25,8 +25,9 @@ export function showLab(lab: LabView): void {
   if (lab.aboutHtml !== shownAbout) byId('about').innerHTML = shownAbout = lab.aboutHtml
   byId('about').hidden = lab.aboutHtml === ''
   setChildren(byId('jobs'), lab.jobs.map(jobItem), byId('work'))
-  showRanking(byId('contributors'), 'Contributors', lab.contributors, byId('public-name'))
-  showRanking(byId('teams'), 'Teams', lab.teams, byId('team'))
+  const { publicName, team } = savedNames()
+  showRanking(byId('contributors'), 'Contributors', lab.contributors, publicName)
+  showRanking(byId('teams'), 'Teams', lab.teams, team)
   const lines =
     lab.download === undefined ? [`nightshift lend ${lab.invitation}`] : installLines(lab.download, lab.invitation)
   setText(byId('lend-line'), lines.join('\n'))
@@ -44,7 +45,7 @@ function installText({ download }: LabView): string {
 
 function newsItem({ at, text }: NonNullable<LabView['news']>[number]): HTMLElement {
   const date = new Date(at).toLocaleDateString('en', { dateStyle: 'long' })
-  return element('li', element('time', date), element('div', text))
+  return element('li', element('time', date), Object.assign(element('div', text), { dir: 'auto' }))
 }
 
 function jobItem({ title, state, done, total, resultsPerHour }: ShownJob): HTMLElement {
@@ -54,13 +55,14 @@ function jobItem({ title, state, done, total, resultsPerHour }: ShownJob): HTMLE
     return element('li', element('p', element('bdi', title), element('span', results + rate)))
   }
   const counts = total === 0 ? 'starting' : `${countText(done)} of ${countText(total)}`
-  return progressItem(element('bdi', title), state === 'running' ? counts : state, done, total)
+  const stateText = { running: counts, paused: `paused at ${counts}`, finished: 'finished', stopped: 'stopped' }[state]
+  return progressItem(element('bdi', title), stateText, done, total)
 }
 
-/** Shows the first ranks, and that of the name in the visitor's field. */
-function showRanking(table: HTMLElement, caption: string, ranks: readonly Rank[], field: HTMLInputElement): void {
+/** Shows the first ranks, and that of the visitor's own name. */
+function showRanking(table: HTMLElement, caption: string, ranks: readonly Rank[], own = ''): void {
   const rows = ranks.flatMap(({ name, hours, results }, i) => {
-    const isOwn = nameKey(name) === nameKey(publicNameOf(field.value) ?? '')
+    const isOwn = nameKey(name) === nameKey(own)
     const cells = [String(i + 1), element('bdi', name), hoursText(hours), countText(results)]
     const row = element('tr', ...cells.map(cell => element('td', cell)))
     if (isOwn) row.setAttribute('aria-current', 'true')

@@ -2,6 +2,7 @@ import type { LabView } from '../model/lab-page.ts'
 import {
   NO_TOTALS,
   savedTotals,
+  type LendingOptions,
   type TabChoices,
   type TabLending,
   type TabStatus,
@@ -9,20 +10,18 @@ import {
   TOTALS_KEY
 } from '../model/tab.ts'
 import { byId, setText } from './dom.ts'
-import { BUILD, downloadKey, loadLender, persistKey } from './key.ts'
+import { BUILD, loadLender, persistKey } from './key.ts'
 import { showLabFigures } from './lab.ts'
 import { LendingStatus, type ShownStatus, UPGRADED } from './lending-status.ts'
+import { connectNameForm, savedNames } from './names.ts'
+import { withStorage } from './storage.ts'
 
 const CORES = Math.max(1, navigator.hardwareConcurrency || 1)
 
-/** Browsers throw on any use of `localStorage` where the user has blocked site data. */
-function withStorage<T>(use: (storage: Storage) => T): T | undefined {
-  try {
-    return use(localStorage)
-  } catch {
-    return undefined
-  }
-}
+/** Stop applies to all tabs of this browser: a waiting one would otherwise take over. */
+const STOP_CHANNEL = 'nightshift-stop'
+/** How long Save tries to reach the lab. */
+const SAVE_TIMEOUT_MS = 60_000
 
 /** Keeps a field's value for the next visit. */
 function remembered(id: string, fallback: string): HTMLInputElement {
@@ -40,8 +39,7 @@ export class LendingControls {
   readonly #lendButton = byId<HTMLButtonElement>('lend')
   readonly #stopButton = byId<HTMLButtonElement>('stop')
   readonly #cores = remembered('cores', String(Math.ceil(CORES / 2)))
-  readonly #publicName = remembered('public-name', '')
-  readonly #team = remembered('team', '')
+  readonly #stops = new BroadcastChannel(STOP_CHANNEL)
   readonly #labOnly = remembered('lab-only', 'false')
   readonly #awake = remembered('awake', 'false')
   #wakeLock: Promise<WakeLockSentinel | undefined> | undefined
@@ -68,8 +66,12 @@ export class LendingControls {
     this.#awake.addEventListener('change', () => this.#keepAwake())
     document.addEventListener('visibilitychange', () => this.#keepAwake())
     this.#lendButton.addEventListener('click', () => void this.#start())
-    this.#stopButton.addEventListener('click', () => void this.#stop())
-    byId('export').addEventListener('click', () => void downloadKey(this.#lab.invitation))
+    this.#stopButton.addEventListener('click', () => {
+      this.#stops.postMessage('stop')
+      void this.#stop()
+    })
+    this.#stops.addEventListener('message', () => void this.#stop())
+    connectNameForm({ onSave: async () => await this.#sendNames(), onChange: () => this.#choose() })
     addEventListener('beforeunload', event => {
       if ((this.#status?.tasks.length ?? 0) > 0) event.preventDefault()
     })
@@ -95,6 +97,12 @@ export class LendingControls {
     if (obstacle !== undefined) setText(byId('state'), obstacle)
   }
 
+  /** The lab has closed its page. */
+  async close(): Promise<void> {
+    await this.#stop()
+    this.#lendButton.disabled = true
+  }
+
   #obstacle(): string | undefined {
     const { origins, build } = this.#lab
     if (!origins.includes(location.origin)) return `To lend, open this page at ${origins[0]}/`
@@ -111,11 +119,41 @@ export class LendingControls {
 
   #choices(): TabChoices {
     const [memberJobs, isFinishing] = [!this.#labOnly.checked, this.#lab.build !== BUILD]
-    return { slots: this.#slots(), memberJobs, largeDownloads: this.#largeDownloads, isFinishing }
+    return { slots: this.#slots(), names: savedNames(), memberJobs, largeDownloads: this.#largeDownloads, isFinishing }
   }
 
   #choose(): void {
     this.#run?.lending?.choose(this.#choices())
+  }
+
+  #settings(): Omit<LendingOptions, 'onStatus'> {
+    const { coordinator, invitationId } = this.#lab
+    return { coordinator, invitationId, url: location.origin, build: BUILD, choices: this.#choices() }
+  }
+
+  /** Only the holder of the key can rename it, so a tab that does not lend connects for a moment, and takes no task. */
+  async #sendNames(): Promise<boolean> {
+    this.#choose()
+    if (this.#run !== undefined) return this.#status?.state !== 'connecting'
+    const hasLent = withStorage(storage => storage.getItem(TOTALS_KEY) !== null) === true
+    if (!hasLent) return true
+    const lender = await loadLender().catch(() => undefined)
+    if (lender === undefined) return false
+    const outcome = Promise.withResolvers<boolean>()
+    const timer = setTimeout(() => outcome.resolve(false), SAVE_TIMEOUT_MS)
+    const visit = lender.startLending({
+      ...this.#settings(),
+      choices: { ...this.#choices(), isFinishing: true },
+      onStatus: ({ state }) => {
+        // the tab that lends has been told of the change
+        if (state === 'idle' || state === 'elsewhere') outcome.resolve(true)
+        if (state === 'failed') outcome.resolve(false)
+      }
+    })
+    const isAtLab = await outcome.promise
+    clearTimeout(timer)
+    await visit.stop()
+    return isAtLab
   }
 
   async #start(): Promise<void> {
@@ -131,13 +169,7 @@ export class LendingControls {
         failure: { code: 'DOWNLOAD_FAILED', message: 'the worker could not be downloaded. Reload this page.' }
       })
     run.lending = lender.startLending({
-      coordinator: this.#lab.coordinator,
-      invitationId: this.#lab.invitationId,
-      url: location.origin,
-      build: BUILD,
-      choices: this.#choices(),
-      publicName: this.#publicName.value.trim() || undefined,
-      team: this.#team.value.trim() || undefined,
+      ...this.#settings(),
       onStatus: status => {
         const { totals } = status
         if (totals !== undefined) withStorage(storage => storage.setItem(TOTALS_KEY, JSON.stringify(totals)))
@@ -148,7 +180,8 @@ export class LendingControls {
 
   async #stop(): Promise<void> {
     const run = this.#run
-    await run?.lending?.stop()
+    if (run === undefined) return
+    await run.lending?.stop()
     if (this.#run === run) this.#show({ state: 'stopped' })
   }
 

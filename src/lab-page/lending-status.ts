@@ -19,13 +19,19 @@ const MIN_SHOWN_BYTES = 100_000
 
 export const UPGRADED = 'The lab has upgraded its software.'
 
-function stateText({ state, failure, tasks, warnings }: TabStatus, lab: string, isOutdated: boolean): string {
+function stateText(
+  { state, failure, tasks, warnings, downloads, progress = 0 }: TabStatus,
+  lab: string,
+  isOutdated: boolean
+): string {
   if (isOutdated && state === 'working') return `${UPGRADED} Reload this page once these tasks have finished.`
   if (isOutdated) return `${UPGRADED} Reload this page to lend.`
   if (state === 'idle' && warnings.some(({ code }) => code === 'DISMISSED'))
     return 'The lab gives this browser no more work.'
+  if (state === 'idle' && (downloads?.refused ?? 0) > 0) return 'Connected. The work that is left needs your consent.'
   return {
-    loading: 'Downloading the worker, up to 14 MB. This happens once.',
+    // files that this browser has kept report no progress
+    loading: progress > 0 ? 'Downloading the worker, up to 14 MB. This happens once.' : 'Starting …',
     connecting: `Connecting to ${lab} …`,
     working: `Computing for ${tasks.every(({ isOfMember }) => isOfMember) ? 'a member of ' : ''}${lab}. Thank you.`,
     idle: 'Connected. There is no work for a browser right now; it starts here as soon as there is.',
@@ -53,8 +59,8 @@ export class LendingStatus {
       byId('tasks'),
       tasks.map(task => taskItem(task, lab, downloads?.current))
     )
-    if (preview !== undefined)
-      setPicture('preview', preview.url, `Your latest result: ${preview.app}, part ${countText(preview.chunk + 1)}`)
+    const caption = preview && `Your latest result: ${preview.app}, part ${countText(preview.chunk + 1)}`
+    setPicture('preview', preview?.url, caption ?? '')
     const refused = downloads?.refused ?? 0
     byId('question').hidden = refused === 0
     setText(byId('question').firstElementChild as HTMLElement, `Some work needs a download of ${megabytes(refused)}.`)

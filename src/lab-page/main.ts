@@ -10,37 +10,55 @@ const RETRY_MS = 3000
 let controls: LendingControls | undefined
 const readyText = byId('state').textContent
 
-async function fetchLab(): Promise<LabView | undefined> {
+let invitation = document.querySelector('main')?.dataset['ended'] ?? ''
+let updatedAt: Date | undefined
+
+async function fetchLab(): Promise<LabView | 'closed' | 'unreachable'> {
   const timeout = new AbortController()
   setTimeout(() => timeout.abort(), REFRESH_MS)
   try {
     const response = await fetch('/lab.json', { signal: timeout.signal })
-    return response.ok ? ((await response.json()) as LabView) : undefined
+    if (response.status === 404) return 'closed'
+    return response.ok ? ((await response.json()) as LabView) : 'unreachable'
   } catch {
-    return undefined
+    return 'unreachable'
   }
 }
 
-/** After a failure, the last figures stay. A hidden page fetches nothing, unless it lends. */
-async function refresh(): Promise<void> {
-  const lab = controls?.isLending === false && document.hidden ? undefined : await fetchLab()
-  if (controls === undefined)
-    setText(byId('state'), lab === undefined ? 'The lab does not answer. Trying again …' : readyText)
-  if (lab !== undefined) {
-    controls ??= new LendingControls(lab)
-    controls.update(lab)
-    showLab(lab)
-  }
-  setTimeout(() => void refresh(), controls === undefined ? RETRY_MS : REFRESH_MS)
+function showCurrent(lab: LabView): void {
+  if (controls === undefined) setText(byId('state'), readyText)
+  invitation = lab.invitation
+  updatedAt = new Date()
+  byId('stale').hidden = true
+  controls ??= new LendingControls(lab)
+  controls.update(lab)
+  showLab(lab)
 }
 
-function showClosed(invitation: string): void {
+/** The last figures stay. */
+function showUnreachable(): void {
+  if (updatedAt === undefined) return setText(byId('state'), 'The lab does not answer. Trying again …')
+  const time = updatedAt.toLocaleString('en', { dateStyle: 'medium', timeStyle: 'short' })
+  setText(byId('stale'), `The lab does not answer. These figures are from ${time}.`)
+  byId('stale').hidden = false
+}
+
+async function showClosed(): Promise<void> {
+  await controls?.close()
   document.querySelector('main')?.setAttribute('data-state', 'closed')
   setText(byId('state'), 'The lab has closed this page. If this browser has lent here, you can still export its key.')
   Object.assign(byId('key'), { hidden: false, open: true })
-  byId('export').addEventListener('click', () => void downloadKey(invitation))
 }
 
-const endedInvitation = document.querySelector('main')?.dataset['ended'] ?? ''
-if (endedInvitation === '') await refresh()
-else showClosed(endedInvitation)
+/** A hidden page fetches nothing, unless it lends. */
+async function refresh(): Promise<void> {
+  const isNeeded = controls?.isLending !== false || !document.hidden
+  const lab = isNeeded ? await fetchLab() : undefined
+  if (lab === 'closed') return await showClosed()
+  if (lab === 'unreachable') showUnreachable()
+  else if (lab !== undefined) showCurrent(lab)
+  setTimeout(() => void refresh(), controls === undefined ? RETRY_MS : REFRESH_MS)
+}
+
+byId('export').addEventListener('click', () => void downloadKey(invitation))
+await (invitation === '' ? refresh() : showClosed())

@@ -33,8 +33,11 @@ export function publicNameOf(given = ''): string | undefined {
   return Array.from(visibleLine(given)).slice(0, MAX_PUBLIC_NAME_CHARS).join('').trim() || undefined
 }
 
+/** Captures emoji sequences, and the joiners that shape the letters of scripts such as Persian and Sinhala. */
+const KEPT_OR_CONTROL = /(\p{RGI_Emoji}|(?<=[\p{L}\p{M}])[\u200c\u200d])|\p{C}/gv
+
 export function visibleLine(text: string): string {
-  return text.replaceAll(/\s+/g, ' ').replaceAll(/\p{C}/gu, '').trim()
+  return text.replaceAll(/\s+/g, ' ').replaceAll(KEPT_OR_CONTROL, '$1').trim()
 }
 
 /** "Glacier lab (1S63hNAg)". The id is always shown, because anyone can take any name. */

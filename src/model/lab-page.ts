@@ -35,7 +35,10 @@ export function publicNamesText({ publicName = '', team }: PublicNames): string 
 
 /** Names with the same key are ranked as one. */
 export function nameKey(name: string): string {
-  return name.normalize('NFKC').toLowerCase()
+  return name
+    .normalize('NFKC')
+    .toLowerCase()
+    .replaceAll(/\p{Cf}/gu, '')
 }
 
 export interface Rank {
@@ -47,7 +50,7 @@ export interface Rank {
 export interface ShownJob {
   readonly id: string
   readonly title: string
-  readonly state: 'running' | 'finished' | 'stopped'
+  readonly state: 'running' | 'paused' | 'finished' | 'stopped'
   readonly done: number
   readonly total: number
   /** only while the job takes further chunks, when `total` means nothing */

@@ -318,7 +318,7 @@ export const LIMITS = {
   hostsPerAllowedAddress: 8,
   /** Requests for the public page | host | Status 429 */
   pageRequestRate: { perSecond: 20, burst: 200 },
-  /** Bytes of the public page and the tab's worker | host | Status 429 */
+  /** Bytes of the public page and the tab's worker; as many again of the bundle | host | Status 429 */
   pageByteRate: { perSecond: 1024 * 1024, burst: 64 * 1024 * 1024 },
   /** WebSocket messages | host | Reading slows */
   webSocketMessageRate: { perSecond: 5000, burst: 5000 },

@@ -1,4 +1,5 @@
 // What a lab's public page, its server and the worker in a browser tab share.
+import type { PublicNames } from './lab-page.ts'
 
 /**
  * Content-Security-Policy header of `/tab/frame.html`. The frame gets an opaque origin, so no storage, and may load
@@ -33,6 +34,7 @@ export interface TabChoices {
   readonly slots: number
   readonly memberJobs: boolean
   readonly largeDownloads: boolean
+  readonly names: PublicNames
   /** take no new tasks */
   readonly isFinishing: boolean
 }
@@ -47,8 +49,6 @@ export interface LendingOptions {
   /** added to the URLs of the tab's files as `?v=` */
   readonly build: string
   readonly choices: TabChoices
-  readonly publicName?: string
-  readonly team?: string
   readonly onStatus: (status: TabStatus) => void
 }
 
@@ -73,7 +73,8 @@ export interface TabStatus {
   /** results that await their check */
   readonly pending?: number
   readonly downloads?: TabDownloads
-  readonly preview?: ResultPreview
+  /** of the latest result, if that has one */
+  readonly preview?: ResultPreview | undefined
   /** unknown while loading */
   readonly peerId?: string
   /** a warning's code is a reason code, such as the one with which the coordinator refused this worker */

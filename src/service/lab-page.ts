@@ -28,12 +28,12 @@ import type { Invitations } from './invitations.ts'
 import type { JobList } from './job-list.ts'
 import type { User } from './records.ts'
 import { LAB_PAGE } from './tables.ts'
+import { pictureTypeOf } from './picture-type.ts'
 
 /** The page shows the first few, and its visitor's own. */
 const MAX_RANKS = 200
 const MAX_NEWS = 10
 /** By the start of a file, in hex. SVG is left out, because it can have scripts. */
-const PICTURE_TYPES = { 'image/png': /^89504e47/, 'image/jpeg': /^ffd8ff/, 'image/webp': /^52494646.{8}57454250/ }
 const MAX_ENTRIES = { jobs: 20, hidden: 1000, allowed: 100 } as const
 
 interface PageContext {
@@ -93,13 +93,12 @@ export class LabPage {
   async setPicture(sha256: string, title = ''): Promise<void> {
     const { content } = this.#context.coordinator
     const isSmall = ((await content.size(sha256)) ?? 0) <= MAX_PICTURE_BYTES
-    const start = isSmall ? (await buffer(content.read(sha256))).toString('hex', 0, 12) : ''
-    const [type] = Object.entries(PICTURE_TYPES).find(([, pattern]) => pattern.test(start)) ?? []
+    const type = isSmall ? pictureTypeOf(await buffer(content.read(sha256))) : undefined
     if (type === undefined)
       throw new NightshiftError(
         'NS_E_USAGE',
-        `a picture is a PNG, JPEG or WebP of up to ${MAX_PICTURE_BYTES / MIB} MiB`,
-        { remedy: 'convert it, or scale it down' }
+        `a picture is a whole, undamaged PNG, JPEG or WebP of up to ${MAX_PICTURE_BYTES / MIB} MiB`,
+        { remedy: 'export it again, convert it, or scale it down' }
       )
     await this.#change(() => ({ picture: { sha256, type, title: visibleLine(title) } }), sha256)
   }
@@ -191,9 +190,10 @@ export class LabPage {
   #progressOf({ id, title }: PageSettings['jobs'][number]): ShownJob[] {
     const source = this.#context.jobList.sourceOf(id)
     if (!source.has(id)) return []
-    const { state, endedAt, chunks, open } = source.get(id)
+    const { state, endedAt, chunks, open, isPaused } = source.get(id)
     const shown = { id, title, done: chunks.done, total: chunks.total }
     if (endedAt !== undefined) return [{ ...shown, state: state === 'COMPLETED' ? 'finished' : 'stopped' }]
+    if (isPaused === true) return [{ ...shown, state: 'paused' }]
     if (open?.isClosed === false) return [{ ...shown, state: 'running', resultsPerHour: open.resultsPerHour }]
     return [{ ...shown, state: 'running' }]
   }

@@ -1,7 +1,6 @@
 // What a tab knows and offers of its machine.
 import pyodide from 'pyodide/package.json' with { type: 'json' }
 import { lenderCredit } from '../ledger/payment-channel.ts'
-import { publicNameOf } from '../model/invitation.ts'
 import { numericClassOf } from '../model/machine.ts'
 import { type OwnerRules, PROFILE_RULES } from '../model/owner-rules.ts'
 import { TAB_DISK_GIB, TAB_MEMORY_MIB } from '../model/tab-support.ts'
@@ -29,7 +28,7 @@ export function resourcesFor(slots: number): Pick<Machine, 'cores' | 'memoryMiB'
   return { cores, memoryMiB: Math.min((gib * 1024) / 2, Math.max(TAB_MEMORY_MIB, cores * MIN_APP_MEMORY_MIB)) }
 }
 
-export function tabConfig({ coordinator, invitationId, choices, publicName, team }: WorkerSettings): WorkerConfig {
+export function tabConfig({ coordinator, invitationId, choices }: WorkerSettings): WorkerConfig {
   const { cores, memoryMiB } = resourcesFor(choices.slots)
   const cpuModel = browserName()
   return {
@@ -40,8 +39,7 @@ export function tabConfig({ coordinator, invitationId, choices, publicName, team
     isolation: 'browser',
     operator: '',
     name: cpuModel,
-    publicName: publicNameOf(publicName),
-    team: publicNameOf(team),
+    ...choices.names,
     lentTo: new Map([[coordinator, { name: '', invitation: invitationId }]]),
     creditLimit: lenderCredit(cores),
     numericClass: numericClassOf({

@@ -110,6 +110,7 @@ export async function startTabWorker(init: TabWorkerInit): Promise<TabWorker> {
   const { runner, effects } = openTasks(parts, connection)
   const loop = startLoop(parts, effects)
   applyRules()
+  if (settings.choices.isFinishing) post({ kind: 'drain' })
   const report = statusReporter(parts, connection)
   const ticker = setInterval(() => {
     if (blobs.bytes !== state.owner.seen.diskBytes) {
@@ -126,6 +127,7 @@ export async function startTabWorker(init: TabWorkerInit): Promise<TabWorker> {
       memberJobs = choices.memberJobs
       if (choices.largeDownloads) downloads.allowLarge()
       applyRules()
+      post({ kind: 'public-names', names: choices.names })
       post({ kind: 'machine', machine: resourcesFor(choices.slots) })
       if (choices.isFinishing && state.draining === undefined) post({ kind: 'drain' })
     },
@@ -164,8 +166,8 @@ function openTasks(parts: Parts, transport: LabConnection) {
   const previews = new Previews(blobs)
   const beforeResult = async (result: TaskResult, task: LeasedTask): Promise<void> => {
     if (result.ok) parts.runMs.set(task.id.jobId, result.usage.wallMs)
-    const preview = await previews.take(result, task)
-    if (preview !== undefined) parts.onStatus({ preview })
+    await previews.take(result, task)
+    parts.onStatus({ preview: previews.latest })
   }
   return { runner, effects: new WorkerEffectRunner({ ...common, runner, isNeeded, post, beforeResult }) }
 }

@@ -1,5 +1,6 @@
 import { stored } from '../kernel/stored.ts'
 import { Limiter } from '../util/limits/limiter.ts'
+import type { PublicNames } from '../model/lab-page.ts'
 import { type Reason, reason } from '../model/reasons.ts'
 import { countsOf } from '../util/counts.ts'
 import { returnLease, removeAttempt } from './attempt-lifecycle.ts'
@@ -199,6 +200,13 @@ const DISK_STEP_SHARE = 0.1
 /** The same for bandwidth. */
 const BANDWIDTH_STEP_SHARE = 0.25
 
+export function onPublicNames(turn: WorkerTurn, { publicName, team }: PublicNames): void {
+  const { state } = turn
+  if (state.config.publicName === publicName && state.config.team === team) return
+  state.config = { ...state.config, publicName, team }
+  sendOffers(turn)
+}
+
 /** Applies a hardware update and sends new offers, if the change is significant. */
 export function onMachine(turn: WorkerTurn, update: Partial<Machine>): void {
   const { state } = turn
@@ -245,11 +253,11 @@ function endDrain(turn: WorkerTurn): void {
   sendOffers(turn)
 }
 
-/** True while a connected coordinator has yet to acknowledge a commitment, or to decide a result that it has seen. */
+/** True while a connected coordinator has yet to collect or decide a result. It asks a leaving worker for all. */
 export function owesResults({ attempts, coordinators }: WorkerState): boolean {
   for (const attempt of attempts.values()) {
     if (!isFinished(attempt) || !coordinators.has(attempt.coordinator)) continue
-    if (attempt.state === 'REVEALED' || (attempt.state === 'COMMITTED' && !attempt.acknowledged)) return true
+    if (attempt.state !== 'ACCEPTED') return true
   }
   return false
 }

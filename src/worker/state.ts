@@ -6,6 +6,7 @@ import { LIMITS } from '../model/limits.ts'
 import type { Hardware, Isolation } from '../model/machine.ts'
 import type { MachineTools } from '../model/machine-tools.ts'
 import type { OwnerRules, PriceRules } from '../model/owner-rules.ts'
+import type { PublicNames } from '../model/lab-page.ts'
 import type { Reason } from '../model/reasons.ts'
 import type { BlobRef, Signer } from '../model/services.ts'
 import type { FailureClass, FailureCode, Usage } from '../model/task.ts'
@@ -271,6 +272,7 @@ export type WorkerEvent =
   | { readonly kind: 'unused'; readonly content: readonly string[] }
   | { readonly kind: 'offered'; readonly offered: Offered }
   | { readonly kind: 'machine'; readonly machine: Partial<Machine> }
+  | { readonly kind: 'public-names'; readonly names: PublicNames }
   /** `stops`: the process ends afterwards */
   | { readonly kind: 'drain'; readonly stops?: boolean }
   /** the price script returned or failed */

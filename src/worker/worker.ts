@@ -5,7 +5,7 @@ import { hex } from '../util/hex.ts'
 import { forgetUnneededContent, removeAttempt } from './attempt-lifecycle.ts'
 import { isFinished, localKey } from './attempts.ts'
 import { onExclusion, onRoundResult } from './auction-history.ts'
-import { onDrain, onMachine, onOwnerUpdate, updateAllowance } from './availability.ts'
+import { onDrain, onMachine, onOwnerUpdate, updateAllowance, onPublicNames } from './availability.ts'
 import { declineToBid, offerChangedShares, onAnnounce, onPriced, sendOffers } from './bidding.ts'
 import {
   endRejections,
@@ -76,6 +76,8 @@ export function handleWorkerEvent(turn: WorkerTurn, event: WorkerEvent): void {
       return sendOffers(turn)
     case 'machine':
       return onMachine(turn, event.machine)
+    case 'public-names':
+      return onPublicNames(turn, event.names)
     case 'drain':
       return onDrain(turn, event.stops === true)
     case 'priced':

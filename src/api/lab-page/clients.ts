@@ -32,6 +32,8 @@ export class ClientLimits {
   readonly #connectionRates = new HostRates(LIMITS.inboundConnectionRate)
   readonly #requestRates = new HostRates(LIMITS.pageRequestRate)
   readonly #byteRates = new HostRates(LIMITS.pageByteRate)
+  /** apart from the page's, which a volunteer needs while the bundle downloads */
+  readonly #downloadRates = new HostRates(LIMITS.pageByteRate)
   readonly #messageRates = new HostRates(LIMITS.webSocketMessageRate)
   readonly #connections = new HostCounts<Socket>()
   readonly #responses = new HostCounts<ServerResponse>()
@@ -73,14 +75,21 @@ export class ClientLimits {
       this.#responses.delete(response)
       if (this.#open.has(key)) this.#idle.add(key)
     })
-    if (this.#responses.isFull(host, allowance) || this.#byteRates.of(host, now).take(0, now) > 0) return false
+    const isInDebt = this.#byteRatesOf(response.req).of(host, now).take(0, now) > 0
+    if (this.#responses.isFull(host, allowance) || isInDebt) return false
     this.#responses.add(response, host)
     return this.#requestRates.of(host, now).tryTake(now, 1 / allowance)
   }
 
-  chargeBytes(host: string, bytes: number): void {
+  chargeBytes(request: IncomingMessage, host: string, bytes: number): void {
     const now = performance.now()
-    this.#byteRates.of(host, now).take(bytes / this.#allowanceOf(host), now)
+    this.#byteRatesOf(request)
+      .of(host, now)
+      .take(bytes / this.#allowanceOf(host), now)
+  }
+
+  #byteRatesOf({ url = '' }: IncomingMessage): HostRates {
+    return url.startsWith('/download') ? this.#downloadRates : this.#byteRates
   }
 
   /** Returns the milliseconds to wait, or 0 within the rate. */

@@ -44,7 +44,7 @@ export async function createPageServer(init: PageServerInit): Promise<FastifyIns
   })
   server.addHook('onSend', async ({ raw }, reply, payload) => {
     const bytes = Buffer.isBuffer(payload) ? payload.length : Number(reply.getHeader('content-length') ?? 0)
-    if (raw.method !== 'HEAD') limits.chargeBytes(hostOfIp(clientOf(raw, isProxy).ip), bytes)
+    if (raw.method !== 'HEAD') limits.chargeBytes(raw, hostOfIp(clientOf(raw, isProxy).ip), bytes)
   })
   pageRoutes(server, service, files)
   serveWebSockets(server, init)

@@ -39,6 +39,7 @@ describe.runIf(await canBrowse('chromium'))("what a lab's page tells its volunte
     await tab.evaluate(
       `void (document.getElementById('public-name').value = 'Ann', document.getElementById('team').value = 'Owls')`
     )
+    await click('save-names')
     await lend(tab)
   })
   afterAll(async () => {
@@ -52,7 +53,7 @@ describe.runIf(await canBrowse('chromium'))("what a lab's page tells its volunte
     const before = (await totalsOf(tab)).results
     await lab.run('picture', ['2049', 'page', 'heavy'])
     await until(async () => (await totalsOf(tab)).results === before + 3)
-    expect(await previewWidth()).toBe(7)
+    expect(await text('preview')).toBe('')
   })
 
   it('offers the key, marks the own rank, and names the volunteer to the lab', async () => {

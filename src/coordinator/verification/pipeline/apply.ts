@@ -233,7 +233,8 @@ function finalizeChunk(turn: Turn, job: Job, chunk: Chunk): void {
   for (const attempt of attemptsIn(chunk, 'LEASED', 'RUNNING')) recallSuperseded(turn, { job, chunk, attempt })
   const winners = attemptsIn(chunk, 'VERIFIED')
   const files = agreedFiles(winners.filter(({ result }) => result.value === chunk.value)) ?? []
-  if (hasResultChecker(job) || chunk.verdicts !== undefined || winners.some(isLongRun))
+  const wasPrefetched = winners.some(winner => isLongRun(winner) || job.live.prefetched.has(winner.result))
+  if (hasResultChecker(job) || chunk.verdicts !== undefined || wasPrefetched)
     turn.effect({ kind: 'accept-files', files: winners.flatMap(({ result }) => result.files ?? []) })
   const delivered = winners.find(({ result }) => result.value === chunk.value)
   if (delivered !== undefined && ignoresFiles(record.spec))

@@ -4,7 +4,6 @@ import {
   type Attempt,
   holdersOf,
   hostOf,
-  isLongRun,
   type RevealedAttempt,
   revealedAttempts,
   undelivered
@@ -18,6 +17,7 @@ import type { Turn } from '../../turn.ts'
 import { canRunReference } from '../local-checks.ts'
 import { isAdaptive, plannedReplicas } from '../policy.ts'
 import { attemptPolicy, isAuthoritative } from '../attempt-policy.ts'
+import { isCollectedAtOnce } from './handover.ts'
 
 // File sizes are self-reported and scale the transfer timeout to over a day. So these fetches must not block other
 // work or the job's end.
@@ -32,15 +32,15 @@ export function askForFiles(turn: Turn, job: Job, chunk: Chunk, holders: readonl
 }
 
 /**
- * Fetches the files of long runs that wait for other runs, while their workers are online. Nothing waits for this
- * fetch, and its failure counts against nobody. A direct job has no disk space for such files.
+ * Fetches the files of results that were collected at once and wait for other runs, while their workers are online.
+ * Nothing waits for this fetch, and its failure counts against nobody. A direct job has no disk space for such files.
  */
 export function prefetchFiles(turn: Turn, job: Job): void {
   const { state } = turn
   if (job.record.direct !== undefined || state.isFull === true) return
   for (const chunk of chunksAt(job, job.active))
     for (const attempt of chunk.state === 'ACTIVE' ? revealedAttempts(chunk) : []) {
-      if (!isLongRun(attempt) || state.workers.get(attempt.worker)?.connected !== true) continue
+      if (!isCollectedAtOnce(state, attempt) || state.workers.get(attempt.worker)?.connected !== true) continue
       const isRequested = ({ result }: RevealedAttempt): boolean =>
         job.live.prefetched.has(result) || state.awaitedFiles.has(result)
       if (holdersOf(chunk, attempt.result.value).some(isRequested)) continue

@@ -9,20 +9,20 @@ import {
   type CommittedAttempt,
   demoteChecks,
   hostOf,
-  isLongRun,
   openAttempts
 } from '../../attempt.ts'
 import { recallSuperseded, findAttempt, releaseAttemptSlot, notifyAccepted } from '../../scheduling/attempts.ts'
 import { comparesBytes } from '../comparability.ts'
 import { isAdaptive, samplesResults } from '../policy.ts'
 import { reputationLevelOf } from '../trust.ts'
-import { type Chunk, type AttemptContext, idOf, isStored, type Job } from '../../job-state.ts'
+import { type Chunk, type AttemptContext, chunksAt, idOf, isStored, type Job } from '../../job-state.ts'
 import type { Turn } from '../../turn.ts'
 import { addToOpenBatch, leaveOpenBatch } from './audits.ts'
 import { attemptPolicy, isAuthoritative } from '../attempt-policy.ts'
 import { noteRunnable } from './exclusions.ts'
 import { tallyOf } from '../tallies.ts'
 import { forgetDraws } from '../collusion/check-draws.ts'
+import { isCollectedAtOnce } from './handover.ts'
 
 /** A message this soon after a request may have crossed it, as when the coordinator was suspended. */
 const IN_FLIGHT_MS = 1000
@@ -95,8 +95,7 @@ function noteSlotFree(turn: Turn, peer: string): number | undefined {
 }
 
 /**
- * Requests reveals once enough workers have committed. A long run's result is revealed at once, since its machine may
- * be offline by then.
+ * Requests reveals once enough workers have committed. Some results cannot wait for that; see handover.ts.
  */
 export function askForReveals(turn: Turn, job: Job, chunk: Chunk): void {
   const bound = attemptsIn(chunk, 'COMMITTED', 'REVEALED')
@@ -106,10 +105,17 @@ export function askForReveals(turn: Turn, job: Job, chunk: Chunk): void {
   const areEnough = bound.some(isAuthoritative) || chunk.disputed || bound.length >= chunk.quorum
   for (const attempt of bound) {
     if (attempt === batched || attempt.state !== 'COMMITTED' || attempt.reveal.askedAt !== undefined) continue
-    if (!areEnough && !isLongRun(attempt)) continue
+    if (!areEnough && !isCollectedAtOnce(turn.state, attempt)) continue
     leaveOpenBatch({ job, chunk, attempt })
     askForReveal(turn, { job, chunk, attempt })
   }
+}
+
+/** Requests the results that a leaving worker has only committed to. */
+export function collectResultsOf(turn: Turn, worker: string): void {
+  for (const job of turn.state.unfinishedJobs)
+    for (const chunk of chunksAt(job, job.active))
+      if (attemptsIn(chunk, 'COMMITTED').some(attempt => attempt.worker === worker)) askForReveals(turn, job, chunk)
 }
 
 /** A check waits for the newcomers' results before it joins its batch. One of those runs may have ended without any. */
