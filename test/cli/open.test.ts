@@ -1,6 +1,5 @@
 import { once } from 'node:events'
 import { mkdir } from 'node:fs/promises'
-import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { writeEndpoint } from '../../src/api/endpoint.ts'
@@ -10,12 +9,13 @@ import { dataDirectory } from '../../src/util/paths.ts'
 import { freePort } from '../support/data-servers.ts'
 import { folder } from '../support/folder.ts'
 import { localNetwork } from '../support/network.ts'
+import { mockCoordinator } from '../support/mock-coordinator.ts'
 
 it.each([['https://elsewhere.example/</script>#link=abc'], [['javascript:alert(1)#link=abc']]])(
   "keeps the dashboard URL on the coordinator's origin if it returns %j",
   async link => {
     const answer = { url: link, expiresAt: '2026-01-01T00:00:00Z' }
-    const server = createServer((_, response) => response.end(JSON.stringify(answer))).listen(0, '127.0.0.1')
+    const server = mockCoordinator((_, response) => response.end(JSON.stringify(answer))).listen(0, '127.0.0.1')
     onTestFinished(() => void server.close())
     await once(server, 'listening')
     const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
@@ -53,7 +53,7 @@ it("opens a worker's dashboard where no coordinator runs", async () => {
   const home = await folder()
   vi.stubEnv('NIGHTSHIFT_DATA', home)
   await expect(requestDashboardUrl({})).rejects.toMatchObject({ code: 'NS_E_NO_COORDINATOR' })
-  const server = createServer((_, response) => response.end('{"url": "/#link=abc"}')).listen(0, '127.0.0.1')
+  const server = mockCoordinator((_, response) => response.end('{"url": "/#link=abc"}')).listen(0, '127.0.0.1')
   onTestFinished(() => void server.close())
   await once(server, 'listening')
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`

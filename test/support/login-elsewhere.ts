@@ -1,12 +1,12 @@
 import { once } from 'node:events'
-import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { onTestFinished, vi } from 'vitest'
 import { folder } from './folder.ts'
+import { mockCoordinator } from './mock-coordinator.ts'
 
 /** Logs the CLI in to a mock remote coordinator until the test ends. */
 export async function logInToMockCoordinator(responseFor: (path: string) => string): Promise<void> {
-  const server = createServer((request, response) => response.end(responseFor(request.url ?? '')))
+  const server = mockCoordinator((request, response) => response.end(responseFor(request.url ?? '')))
   await once(server.listen(0, '127.0.0.1'), 'listening')
   onTestFinished(() => {
     vi.unstubAllEnvs()

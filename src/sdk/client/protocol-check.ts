@@ -17,6 +17,10 @@ export async function requireSameProtocol(client: ApiClient, endpoint: Endpoint)
   // version 1 has no such route
   const theirs = reply === undefined ? 1 : Number(reply.protocol)
   if (theirs === PROTOCOL_VERSION) return void checked.add(endpoint)
+  if (!Number.isInteger(theirs))
+    throw new NightshiftError('NS_E_PROTOCOL', `${client.label} names no protocol version`, {
+      remedy: 'check that this is the address of a Nightshift coordinator'
+    })
   if (theirs < PROTOCOL_VERSION && !client.isElsewhere)
     throw new NightshiftError('NS_E_VERSION', 'the coordinator still runs the release that was installed before', {
       remedy: 'restart it: "nightshift down", then the command that started it, such as "nightshift up"; its jobs go on'

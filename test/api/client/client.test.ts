@@ -1,15 +1,16 @@
 import { once } from 'node:events'
-import { createServer, type RequestListener, type Server } from 'node:http'
+import { type RequestListener, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { afterEach, describe, expect, it } from 'vitest'
 import { ApiClient } from '../../../src/sdk/client/api-client.ts'
 import { connect } from '../../../src/sdk/client/connect.ts'
+import { mockCoordinator } from '../../support/mock-coordinator.ts'
 
 let server: Server | undefined
 
 /** A client of a fake or broken coordinator on loopback. */
 async function clientOf(answer: RequestListener, node: { readonly pid?: number } = {}): Promise<ApiClient> {
-  server = createServer(answer).listen(0, '127.0.0.1')
+  server = mockCoordinator(answer).listen(0, '127.0.0.1')
   await once(server, 'listening')
   return new ApiClient({ url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, token: 'token', ...node })
 }

@@ -1,11 +1,11 @@
 import { once } from 'node:events'
 import { chmod, symlink } from 'node:fs/promises'
-import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { findCoordinator } from '../../../src/sdk/client/connect.ts'
 import { hasStopped, readEndpoint, writeEndpoint } from '../../../src/api/endpoint.ts'
 import { folder } from '../../support/folder.ts'
+import { mockCoordinator } from '../../support/mock-coordinator.ts'
 
 const NOBODY = 65_534
 
@@ -91,7 +91,7 @@ it.runIf(process.platform === 'linux')('detects a dead node despite PID reuse or
 it('sends nothing to a port that a stopping node has released', async () => {
   const dir = await folder()
   let shown = ''
-  const other = createServer(({ headers }, response) => {
+  const other = mockCoordinator(({ headers }, response) => {
     shown += headers.authorization ?? ''
     response.end('{}')
   }).listen(0, '127.0.0.1')

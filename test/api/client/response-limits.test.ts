@@ -1,13 +1,13 @@
 import { once } from 'node:events'
-import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { Readable } from 'node:stream'
 import { expect, it, onTestFinished } from 'vitest'
 import { Nightshift } from '../../../src/sdk/client/nightshift.ts'
+import { mockCoordinator } from '../../support/mock-coordinator.ts'
 
 /** A client of a fake remote coordinator that sends the same response to every request. */
 async function clientReceiving(start: string, piece: string, times: number, end = ''): Promise<Nightshift> {
-  const server = createServer((_, response) => {
+  const server = mockCoordinator((_, response) => {
     Readable.from([start, ...Array<string>(times).fill(piece), end]).pipe(response)
   }).listen(0, '127.0.0.1')
   await once(server, 'listening')

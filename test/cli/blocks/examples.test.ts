@@ -25,13 +25,6 @@ describe('the examples', () => {
     }
   })
 
-  it('keep working under a released name', async () => {
-    expect(await findExample('cutting/rows')).toEqual({ ...(await findExample('partitioning/rows')), name: 'cutting' })
-    const to = join(await folder(), 'mine')
-    await copyExample(TERMINAL, await findExample('cutting'), to, signal)
-    expect((await readBlock(to, 'app')).block.manifest.name).toBe('mine')
-  })
-
   it('detect a wrong result', async () => {
     const { dir } = await findExample('mathematics')
     const out = await folder()

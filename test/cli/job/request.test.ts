@@ -1,6 +1,5 @@
 import { once } from 'node:events'
 import { rename, writeFile } from 'node:fs/promises'
-import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { basename, dirname, join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
@@ -12,6 +11,8 @@ import { startService } from '../../data/sources/service.ts'
 import { folder } from '../../support/folder.ts'
 import { heapBytes } from '../../support/memory.ts'
 import { TERMINAL } from '../../../src/cli/terminal.ts'
+import { mockCoordinator } from '../../support/mock-coordinator.ts'
+import { PROTOCOL_VERSION } from '../../../src/model/versions.ts'
 
 const TEMPLATE = {
   id: 'hello',
@@ -185,7 +186,7 @@ describe('a job whose app has a template', () => {
   it('never resolves names in a stored template to local directories', async () => {
     const dir = await app()
     const theirs = { ...TEMPLATE, app: dir, partitioner: dir }
-    const server = createServer((_, response) => response.end(JSON.stringify(theirs))).listen(0, '127.0.0.1')
+    const server = mockCoordinator((_, response) => response.end(JSON.stringify(theirs))).listen(0, '127.0.0.1')
     await once(server, 'listening')
     try {
       const { port } = server.address() as AddressInfo
@@ -200,7 +201,9 @@ describe('a job whose app has a template', () => {
 
   it("ignores a remote template's destination when run on a local cluster", async () => {
     const dataDestination = { dataSourceDescriptor: 's3', params: { bucketName: 'yours', endpoint: 'https://a.b' } }
-    const { endpoint } = await startService((_, answer) => answer.end(JSON.stringify({ ...TEMPLATE, dataDestination })))
+    const { endpoint } = await startService((_, answer) =>
+      answer.end(JSON.stringify({ ...TEMPLATE, dataDestination, protocol: PROTOCOL_VERSION }))
+    )
     onTestFinished(() => void vi.unstubAllEnvs())
     vi.stubEnv('NIGHTSHIFT_CONFIG', await folder({ 'api.json': { url: endpoint, token: 'token' } }))
     for (const name of ['NIGHTSHIFT_DATA', 'NIGHTSHIFT_CLUSTER']) vi.stubEnv(name, await folder())

@@ -1,12 +1,13 @@
 import { once } from 'node:events'
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'
-import { createServer, type Server } from 'node:http'
+import { type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { runCommand } from '../../../src/cli/program.ts'
 import { captureStream } from '../../support/heard.ts'
+import { mockCoordinator } from '../../support/mock-coordinator.ts'
 
 const JOB = {
   id: 'j-aaaaaaaaaaaaaaaa',
@@ -30,7 +31,7 @@ describe('job run after the coordinator disconnects', () => {
   beforeEach(async () => {
     ;[out, stderr] = ['', '']
     dir = await mkdtemp(join(tmpdir(), 'nightshift-test-'))
-    server = createServer((request, response) => {
+    server = mockCoordinator((request, response) => {
       if (request.method === 'POST' || request.url === '/v1/computing/status')
         return response
           .writeHead(200, { 'content-type': 'application/json' })

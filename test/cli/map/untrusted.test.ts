@@ -1,7 +1,6 @@
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
 import { mkdir, readdir, readFile, stat, symlink, writeFile } from 'node:fs/promises'
-import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
@@ -14,6 +13,7 @@ import { folder } from '../../support/folder.ts'
 import { captureStream } from '../../support/heard.ts'
 import { treeOf } from '../../support/tree.ts'
 import { captureStdout } from './support.ts'
+import { mockCoordinator } from '../../support/mock-coordinator.ts'
 
 const contents = new Map<string, string>()
 /** Results for the next job, in order of acceptance. The last one per chunk wins. */
@@ -27,7 +27,7 @@ let submissions = 0
 let refusesEvents = false
 const before = process.cwd()
 
-const server = createServer(({ method, url = '' }, response) => {
+const server = mockCoordinator(({ method, url = '' }, response) => {
   if (method === 'POST' && url.endsWith('/jobs')) submissions++
   if (refusesEvents && url.endsWith('/events'))
     response.writeHead(400).end(JSON.stringify({ error: { code: 'NS_E_USAGE', message: 'refused' } }))

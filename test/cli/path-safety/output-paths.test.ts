@@ -2,7 +2,6 @@ import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
 import { chmod, chown, mkdir, readdir, readFile, rm, stat, symlink, writeFile } from 'node:fs/promises'
-import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
@@ -13,12 +12,13 @@ import { readRecipe } from '../../../src/runtime/images/recipes/recipe.ts'
 import { folder } from '../../support/folder.ts'
 import { captureStream } from '../../support/heard.ts'
 import { FULL_ACCESS, grantedTo, recordApproval } from '../../../src/sdk/approval/store.ts'
+import { mockCoordinator } from '../../support/mock-coordinator.ts'
 
 const JOB = 'j-aaaaaaaaaaaaaaaa'
 const input = { isHere: true, size: 6, sha256: createHash('sha256').update('theirs').digest('hex') }
 const RESPONSE = { job: { run: { id: JOB, state: 'COMPLETED' } }, results: [], jobId: JOB, input, environment: {} }
 
-const server = createServer(({ url = '' }, response) => {
+const server = mockCoordinator(({ url = '' }, response) => {
   response.end(url.includes('/content/') ? 'theirs' : JSON.stringify(RESPONSE))
 })
 const before = process.cwd()

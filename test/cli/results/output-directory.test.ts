@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto'
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { chmod, chown, link, mkdir, mkdtemp, readdir, readFile, rm, stat, symlink, writeFile } from 'node:fs/promises'
-import { createServer, type Server } from 'node:http'
+import { type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -13,6 +13,7 @@ import { folder } from '../../support/folder.ts'
 import { captureStream } from '../../support/heard.ts'
 import { TERMINAL } from '../../../src/cli/terminal.ts'
 import { copyResult, ensureOutputSubdir, saveFiles, saveResult } from '../../../src/sdk/results/result-directory.ts'
+import { mockCoordinator } from '../../support/mock-coordinator.ts'
 
 /** Results by job; a file's content is its path and job. */
 const RESULTS: Readonly<Record<string, readonly string[]>> = {
@@ -54,7 +55,7 @@ beforeEach(async () => {
     contents.set(sha256, text)
     return { name: path, size: String(text.length), sha256 }
   }
-  server = createServer((request, response) => {
+  server = mockCoordinator((request, response) => {
     const [, , , kind, id = '', part] = (request.url ?? '').split('/')
     if (part === 'chunks') {
       const result = RESULTS[part]?.map(path => ({ ...refOf(path, id), path }))

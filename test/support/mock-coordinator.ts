@@ -1,0 +1,10 @@
+import { createServer, type RequestListener, type Server } from 'node:http'
+import { PROTOCOL_VERSION } from '../../src/model/versions.ts'
+
+/** A server that passes a client's check of the protocol version, and leaves every other request to `answer`. */
+export function mockCoordinator(answer: RequestListener): Server {
+  return createServer((request, response) => {
+    if (request.url === '/v1/computing/version') response.end(JSON.stringify({ protocol: PROTOCOL_VERSION }))
+    else answer(request, response)
+  })
+}
