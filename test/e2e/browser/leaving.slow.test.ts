@@ -52,7 +52,9 @@ describe.runIf(await canBrowse('chromium'))('a volunteer with a browser', () => 
       )
     await tab.close()
     await lab.json('node resume', checker)
-    await expect.poll(async () => (await job()).state, PATIENCE).toBe('COMPLETED')
+    // a job with two replicas starts a run only while two workers are there
+    await lab.addVolunteer()
+    await expect.poll(job, PATIENCE).toMatchObject({ state: 'COMPLETED' })
     tab = await browser.open(lab.link)
     await lend(tab)
     await expect.poll(async () => Number((await totalsOf(tab)).earned), PATIENCE).toBeGreaterThan(0)
