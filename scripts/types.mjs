@@ -1,6 +1,6 @@
 // Bundles the client's type declarations, inlining those of packages that a release does not include.
 import { execFileSync } from 'node:child_process'
-import { rm } from 'node:fs/promises'
+import { cp, rm } from 'node:fs/promises'
 import { isBuiltin } from 'node:module'
 import { resolve } from 'node:path'
 import { rolldown } from 'rolldown'
@@ -26,6 +26,8 @@ const twins = {
 
 try {
   execFileSync(process.execPath, COMPILE, { stdio: 'inherit' })
+  // the compiler does not copy declarations that it only reads
+  await cp('src/protocol/generated', `${PARTS}/protocol/generated`, { recursive: true })
   const bundle = await rolldown({
     input: { index: resolve(PARTS, 'index.d.ts') },
     external: id => !/^(\.|\/|#|node_modules)/.test(id) && !INLINED.test(id),
