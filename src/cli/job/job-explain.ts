@@ -41,7 +41,7 @@ export async function planJob(command: PlanCommand): Promise<number> {
   // A plan runs nothing, but the uploaded blocks remain and a template can reference them by hash.
   await approveForCluster(TERMINAL, [prepared.app, prepared.partitioner, prepared.assembler], client)
   const startedAt = Date.now()
-  const request = await uploadJob(TERMINAL, client, prepared, untilInterrupted())
+  const request = await uploadJob(TERMINAL, client, prepared, untilInterrupted(), {})
   const uploadMs = Date.now() - startedAt
   const plan = await client.jobs.plan({ ...request, chunks: command.chunks })
   printResult(

@@ -215,7 +215,7 @@ export async function uploadJob(
   client: Nightshift,
   job: PreparedJob,
   signal: AbortSignal,
-  intent: JobIntent = {}
+  intent?: JobIntent
 ): Promise<JobRequest> {
   const { options, template } = job
   const { input, out, secret, outSecret = secret } = options

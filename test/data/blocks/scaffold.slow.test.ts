@@ -94,6 +94,7 @@ describe('scaffoldBlock', () => {
     const { block, template } = await readBlock(dir)
     expect(block.manifest).toMatchObject({
       platform: 'docker',
+      determinism: 'bitwise',
       platform_config: { container: expect.stringMatching(/^python:/), allow_wasm: true }
     })
     expect(template).toMatchObject({ app: 'demo', partitioner: 'lines' })
