@@ -15,7 +15,8 @@ export async function recordForRequest(
   submitter?: Submitter
 ): Promise<JobRecord> {
   const record = await resolveJobRequest(io, request, submitter)
-  checkResultNames(record.spec, record.spec.source)
+  // a request that is only checked has no input yet
+  checkResultNames(record.spec, submitter?.unsent === undefined ? record.spec.source : [{ path: 'unsent' }])
   return record
 }
 
