@@ -1,7 +1,7 @@
 import { tryLstat } from '../../fs/entries.ts'
 import { backupName, withSuffix } from '../../fs/operations.ts'
 import { isInRepositoryMetadata } from '../../fs/repository.ts'
-import type { Author, CommitContext } from './transaction.ts'
+import type { Author, CommitContext } from './changes.ts'
 
 /** Chooses the names of one transaction's backups. */
 export class BackupNames {

@@ -7,7 +7,8 @@ import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { rangesOf, rewrite } from './appends.ts'
 import { CommitLog } from './commit-log.ts'
 import type { Commit, DeferredWrite } from './journal.ts'
-import { type Author, type Change, FileTransaction, type CommitContext } from './transaction.ts'
+import type { Author, Change, CommitContext } from './changes.ts'
+import { FileTransaction } from './transaction.ts'
 import { copyXattrs } from './xattrs.ts'
 
 interface Prepared {

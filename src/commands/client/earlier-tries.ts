@@ -8,7 +8,7 @@ import { checkRelativePath } from '../../model/paths.ts'
 import { cacheDirectory } from '../../util/paths.ts'
 import { commandLabel } from './notices.ts'
 import type { PlannedTask } from './tasks.ts'
-import type { CommitContext, Content } from './transaction.ts'
+import type { CommitContext, Content } from './changes.ts'
 
 type Bytes = ReturnType<Content['read']>
 

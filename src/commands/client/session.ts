@@ -4,7 +4,7 @@ import type { LostTime } from '../../model/command.ts'
 import type { Committer } from './committer.ts'
 import { type Effect, isIntact, type StoredCommandOutcome, NO_RESULT } from './journal.ts'
 import type { PlannedTask } from './tasks.ts'
-import type { Author, Change, CommitContext } from './transaction.ts'
+import type { Author, Change, CommitContext } from './changes.ts'
 import type { FilledCommand, CommandEvents, CommandOutcome, CommandOutput, CommandSummary } from './types.ts'
 
 /** What a backend hands over for one command. */

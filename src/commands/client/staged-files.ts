@@ -2,7 +2,7 @@
 import * as fs from 'node:fs'
 import { readRange } from '../../fs/operations.ts'
 import { osPath } from '../../util/os-string.ts'
-import type { Content } from './transaction.ts'
+import type { Content } from './changes.ts'
 
 export async function stage(path: string, content: Content, mode: number): Promise<void> {
   const fd = fs.openSync(osPath(path), 'wx', mode | 0o600)

@@ -9,7 +9,7 @@ import type { EarlierTry } from './earlier-tries.ts'
 import type { Effect, StoredCommandOutcome } from './journal.ts'
 import type { BackendResult } from './session.ts'
 import type { PlannedTask } from './tasks.ts'
-import type { Change, CommitContext, Content } from './transaction.ts'
+import type { Change, CommitContext, Content } from './changes.ts'
 
 const TIMED_OUT = 124
 

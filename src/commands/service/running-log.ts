@@ -15,7 +15,7 @@ export class LoggedStream {
     return gap + text
   }
 
-  /** The rest of the text, once the attempt has ended. Of output that is too large to be inline, only `last` is kept. */
+  /** The rest of the text, once the attempt has ended. Of output too large to be inline, only `last` is kept. */
   end(content: ContentRef, last: OutputTail = { offset: content.size, data: '' }): string {
     const tail = 'data' in content ? { offset: 0, data: content.data } : last
     return this.add(tail) + this.#decoder.end()

@@ -3,7 +3,7 @@ import { basename } from 'node:path'
 import type { CommandCode } from '../command-code.ts'
 import { pathWords } from '../path-words.ts'
 import type { PlannedTask, TaskList } from '../tasks.ts'
-import type { PathUse } from '../transaction.ts'
+import type { PathUse } from '../changes.ts'
 import type { CommandOutput } from '../types.ts'
 
 const OPENING_BYTES = 64 * 1024
