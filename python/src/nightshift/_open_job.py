@@ -65,8 +65,10 @@ class OpenJob(Job):
             self._client._call("POST", f"{self._path}/consume", {"cursor": self._returned})
             self._stored = self._returned
 
-    def update(self, *, app: StrPath | None = None, **settings: str | float | bool | list[str]) -> dict[str, Any]:
-        return next(self._client._follow(lambda _: [Job.update(self, app=app, **settings)]))
+    def update(
+        self, *, app: StrPath | None = None, hidden: bool | None = None, **settings: str | float | bool | list[str]
+    ) -> dict[str, Any]:
+        return next(self._client._follow(lambda _: [Job.update(self, app=app, hidden=hidden, **settings)]))
 
     def close(self) -> dict[str, Any]:
         """Takes no more chunks. The job completes once it has the results of the others."""
