@@ -4,8 +4,6 @@ import { resultOfFailure, needsCallerFailure } from '../../src/commands/schedule
 import { CommandScheduler } from '../../src/commands/scheduler/scheduler.ts'
 import { SeqSet } from '../../src/commands/scheduler/seq-set.ts'
 import { RunPermits } from '../../src/commands/worker/run-permits.ts'
-import { JobLogs } from '../../src/coordinator/io/job-logs.ts'
-import type { CoordinatorMessage } from '../../src/protocol/commands.ts'
 import { jobDirectories } from '../../src/commands/shared/environment.ts'
 import { MemoryPool } from '../../src/commands/runtime/memory.ts'
 import { ProcessFrameParser, Replies } from '../../src/commands/runtime/persistent/frames.ts'
@@ -13,10 +11,6 @@ import { PersistentSlot } from '../../src/commands/runtime/persistent/persistent
 import { ResultContent } from '../../src/commands/runtime/result-content.ts'
 import type { ViewKind } from '../../src/commands/runtime/slot-view.ts'
 import { GpuPool } from '../../src/runtime/gpus/pool.ts'
-import { RunningCommandJob } from '../../src/commands/service/command-job.ts'
-import { JobScratch } from '../../src/commands/service/job-directory.ts'
-import { JobRecorder } from '../../src/commands/service/job-recorder.ts'
-import { WorkerLinks } from '../../src/commands/service/worker-links.ts'
 import { folder } from '../support/folder.ts'
 import { gpuAccess } from '../support/gpus.ts'
 import { text } from './cluster.ts'
@@ -71,36 +65,6 @@ it.each([true, false])("waits a while for a worker on the caller's machine (it c
   expect(scheduler.plan(20_000, true).at(-1)).toMatchObject(
     comes ? { machine: { peer: 'local' }, message: { type: 'run' } } : { kind: 'deliver' }
   )
-})
-
-it('does not open the job on a worker that would ignore "persistent"', async () => {
-  const [dir, sent] = [await folder(), [] as CoordinatorMessage[]]
-  const links = new WorkerLinks(
-    {
-      workers: () => [{ peer: 'old', name: 'desktop', isOwn: true, isDismissed: false, connectedAt: 0 }],
-      dial: async () => ({
-        send: message => void sent.push(message),
-        receive: async handle => await new Promise(() => handle({ type: 'offer', offer: OFFER }, new Uint8Array())),
-        drained: async () => undefined,
-        close: () => undefined
-      })
-    },
-    { onChange: () => undefined, onMessage: () => undefined }
-  )
-  await links.refresh()
-  const counts = { priority: 0, createdAt: 0, total: 0, succeeded: 0, failed: 0, attempts: 0 }
-  const recorder = new JobRecorder(
-    { id: 'job', name: 'test', state: 'RUNNING', warnings: [], ...counts },
-    new JobLogs(dir, () => undefined),
-    () => undefined
-  )
-  const directory = new JobScratch(await folder(), SPEC, false)
-  const origin = { host: '', uid: 0, cwdInode: '', dataDir: dir, blobDir: directory.path }
-  const job = new RunningCommandJob(SPEC, { origin, directory, links, recorder })
-  job.syncWorkers()
-  job.cancel()
-  expect(sent.filter(({ type }) => type !== 'close')).toEqual([])
-  expect(recorder.record.warnings).toEqual([expect.stringMatching(/desktop.*upgrade/)])
 })
 
 async function openSlot(viewKind: ViewKind) {

@@ -51,7 +51,6 @@ function responseFor(url: string): string {
     return (planted.length > 0 ? [] : results).map(result => `${JSON.stringify(result)}\n`).join('')
   return JSON.stringify({
     machines: [],
-    unsupported: ['a worker of 0.2'],
     image: {},
     trustsOthers,
     job: { run },
@@ -105,7 +104,7 @@ async function map(accepted: readonly ChunkResult[], ...options: readonly string
 
 it.each([
   ['quarantined from an allowlisted worker', true, ['--image', 'busybox'], ['from-others']],
-  ['accepted from an own worker', true, [], ['.profile', 'json.py']],
+  ['accepted from an own worker', true, ['--isolated'], ['.profile', 'json.py']],
   ['quarantined from an untrusted image', false, ['--image', 'busybox'], ['from-others']],
   ['accepted from an image with --overwrite', false, ['--image', 'busybox', '--overwrite'], ['.profile', 'json.py']]
 ])('auto-loaded files are %s', async (_, hasFriends, options, placed) => {
