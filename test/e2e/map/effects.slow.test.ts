@@ -8,7 +8,9 @@ it('names the observer if a signal interrupts a command that has connected, and 
     S 'post $1; python3 -c "import os, signal as s; s.signal(s.SIGALRM, lambda *_: 0); s.setitimer(0, 2e-4, 2e-4)
 for _ in range(5000): os.mkdir(str(_)); os.rmdir(str(_))
 s.setitimer(0, 0)"'
-    P ./s ::: a; sent; P --retries 2 -j1 ./s ::: b`)
+    P ./s ::: a; sent
+    rm -df [0-9]* # An interrupted rmdir leaves its directory.
+    P --retries 2 -j1 ./s ::: b`)
   expect([code, stdout], stderr).toEqual([0, 'a\n'])
   expect(stderr).toContain('NIGHTSHIFT_OBSERVE=off')
 })
