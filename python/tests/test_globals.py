@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from support import run_script, start_script
 
-from nightshift._snapshot import Snapshot
+from nightshift._fork.snapshot import Snapshot
 
 pytestmark = pytest.mark.usefixtures("cluster")
 

@@ -20,13 +20,18 @@ __all__ = [
 ]
 
 if TYPE_CHECKING:
-    from ._client import ChunkOutcome, Client, Job, PartialResults, ResultFile, connect
+    from ._client import Client, connect
     from ._executor import Executor
+    from ._job_handle import ChunkOutcome, Job, PartialResults, ResultFile
     from ._open_job import OpenJob
 else:
     # Workers import this package too, and start twice as fast without the HTTP client.
-    _CLIENT = ["ChunkOutcome", "Client", "Job", "PartialResults", "ResultFile", "connect"]
-    _LAZY = {"Executor": "._executor", "OpenJob": "._open_job", **dict.fromkeys(_CLIENT, "._client")}
+    _LAZY = {
+        "Executor": "._executor",
+        "OpenJob": "._open_job",
+        **dict.fromkeys(["Client", "connect"], "._client"),
+        **dict.fromkeys(["ChunkOutcome", "Job", "PartialResults", "ResultFile"], "._job_handle"),
+    }
 
     def __getattr__(name: str) -> object:
         if name not in _LAZY:

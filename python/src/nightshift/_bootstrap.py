@@ -7,6 +7,7 @@ import struct
 import sys
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
+from importlib import import_module
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from importlib.util import spec_from_file_location
 from types import CodeType, ModuleType
@@ -15,6 +16,8 @@ FRAME_HEADER = struct.Struct(">cQ")
 TASK_HEADER = struct.Struct(">II")
 REQUEST_FD, REPLY_FD = 3, 4
 MAX_CACHED_BYTES = 128 * 1024**2
+RUNNER_MODULE = "nightshift._runner"
+"""One of the caller's sources, so a worker has it only once its first task has come."""
 SOURCE_VARIABLE = "_NIGHTSHIFT_BOOTSTRAP"
 COMMAND = (
     "import os, sys; sys.path[:] = filter(None, sys.path); "
@@ -139,11 +142,10 @@ def main() -> None:
     task = channel.next_task()
     finder = SourceFinder(pickle.loads(channel.fetch(task[0])))
     sys.meta_path.insert(0, finder)
-    from nightshift._runner import Runner
-
+    runners = import_module(RUNNER_MODULE)
     gc.freeze()
     gc.enable()
-    runner = Runner(channel, finder, task)
+    runner = runners.Runner(channel, finder, task)
     while True:
         runner.run(task)
         task = channel.next_task()

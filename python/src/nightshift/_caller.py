@@ -16,15 +16,15 @@ from typing import Any, NamedTuple
 from . import _bootstrap
 from ._digest import digest_of, digest_of_call
 from ._file_access import is_installed, portable_path
-from ._image import Image
-from ._module_state import ModuleSnapshot
+from ._fork.image import Image
+from ._fork.module_state import ModuleSnapshot
+from ._fork.reach import Project
+from ._fork.script import Script
+from ._fork.script_source import ScriptSource
+from ._fork.settings import Values, changes_in, read_settings
 from ._needs import Needs
 from ._pickling import Invocation, PickledCall, dump_call
-from ._reach import Project
 from ._runner import ProcessState, RunOptions
-from ._script import Script
-from ._script_source import ScriptSource
-from ._settings import Values, changes_in, read_settings
 from ._values import Value, value_of
 
 SHIPPED_PACKAGES = {"cloudpickle", "nightshift", "urllib3"}
@@ -153,7 +153,9 @@ class Caller:
             if self._options.stores_results:
                 self._variable_digests |= {".".join(name): digest_of(value) for name, value in copied.items()}
         text = self._source.project_text = b"\n".join(source.text for source in local)
-        project = Project(self._snapshot.needs, classes, bool(_IMPORTS_MAIN.search(text)), bool(_UNPICKLES.search(text)))
+        project = Project(
+            self._snapshot.needs, classes, bool(_IMPORTS_MAIN.search(text)), bool(_UNPICKLES.search(text))
+        )
         self._script.use_project(project)
         return value_of(memoryview(pickle.dumps((self._imports(local), self._snapshot.modules))))
 

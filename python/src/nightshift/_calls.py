@@ -13,7 +13,7 @@ from typing import Any
 
 from ._caller import Context
 from ._errors import RemoteTraceback, SerializationError
-from ._image import Image
+from ._fork.image import Image
 from ._pickling import PickledCall
 from ._result_store import Ticket
 from ._runner import RETURNED, STORABLE

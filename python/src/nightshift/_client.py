@@ -1,33 +1,17 @@
-"""Submits ordinary jobs, follows them and fetches their results."""
+"""Submits ordinary jobs."""
 
-import hashlib
 import json
 import os
 import re
-import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
-from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal
-from urllib.parse import quote
+from collections.abc import Iterable, Mapping
+from typing import Any
 
-from ._endpoint import Endpoint, find_chosen, find_local
+from ._connection import Connection
+from ._endpoint import Endpoint, find_chosen
 from ._errors import NightshiftError
-from ._http import STREAM_TIMEOUT_S, Http
-from ._job_inputs import CONTENT, StrPath, data_location, prepare_directories, upload_input
-
-if TYPE_CHECKING:
-    from ._open_job import OpenJob
-
-JOBS = "/v1/computing/jobs"
-FINAL_STATES = ("COMPLETED", "FAILED", "CANCELLED")
-SETTINGS = (
-    *("budget", "max_price", "task_timeout", "job_timeout"),
-    *("retries", "priority", "memory_mib", "allow_partial", "tolerance", "check", "distrust", "overwrite"),
-)
-RETRY_S = 0.5
-RESULT_WAIT_S = 15
-GIT_NAME = re.compile(r"(?:^|(?<=/))(HEAD(?![. ]*/)|\.git)(?=[. ]*($|/))", re.IGNORECASE)
+from ._job_handle import JOBS, Job
+from ._job_inputs import StrPath, block_name, data_location, is_directory, prepare_directories, upload_input
+from ._open_job import OpenJob
 
 
 def connect(url: str | None = None, key: str | None = None, *, ca: str | None = None) -> Client:
@@ -45,11 +29,8 @@ def connect(url: str | None = None, key: str | None = None, *, ca: str | None = 
     return Client(Endpoint(address, str(key).strip(), ca))
 
 
-class Client:
+class Client(Connection):
     """A connection to a coordinator. Failures are raised as NightshiftError."""
-
-    def __init__(self, endpoint: Endpoint) -> None:
-        self._http = Http(endpoint)
 
     def run(
         self,
@@ -93,14 +74,11 @@ class Client:
         )
         return self.job(self.request("POST", JOBS, request | {"run": True})["job"]["id"])
 
-    # Quoted, because inspect.signature evaluates annotations.
-    def open(self, app: StrPath | None = None, *, name: str, **options: Any) -> "OpenJob":  # noqa: UP037
+    def open(self, app: StrPath | None = None, *, name: str, **options: Any) -> OpenJob:
         """Starts a job that takes further chunks. If you have one of this name, in any state, it returns that one.
 
         It takes the options of `run`.
         """
-        from ._open_job import OpenJob
-
         request = self._prepare(app, {}, name=name, **options)
         run = self._call("POST", f"{JOBS}/open", request)["job"]["run"]
         return OpenJob(run["id"], self, run["open"]["cursor"])
@@ -108,7 +86,7 @@ class Client:
     def _prepare(
         self,
         app: StrPath | None,
-        intent: dict[str, Any] | None,
+        intent: dict[str, Any],
         *,
         input: StrPath | bytes | Job | None = None,
         after: Job | str | Iterable[Job | str] = (),
@@ -126,10 +104,10 @@ class Client:
     ) -> dict[str, Any]:
         """Uploads what is local, and returns the body of the request.
 
-        The coordinator first checks the request with the fields of `intent`, which is None unless it is a whole job.
+        The coordinator first checks the request with the fields of `intent`.
         """
         blocks = {
-            kind: block if isinstance(block, str) else os.path.abspath(block)
+            kind: block_name(block)
             for kind, block in (("app", app), ("partitioner", partitioner), ("assembler", assembler))
             if block is not None
         }
@@ -152,16 +130,13 @@ class Client:
                 raise NightshiftError("NS_E_USAGE", f"{output} is not a URL", "leave it out, and call job.download()")
         if source := data_location(input, secret):
             request["dataSource"] = source
-        if any(re.search(r"^\.|/", block) for block in blocks.values()):
-            options = {"allowProcessIsolation": allow_process_isolation}
-            if hidden is not None:
-                options["hidden"] = hidden
-            request = prepare_directories(self._connection().endpoint, request | options, intent)
+        if any(map(is_directory, blocks.values())):
+            request["allowProcessIsolation"] = allow_process_isolation
+            request = prepare_directories(self._connection().endpoint, request, intent, hidden)
         else:
             if app is not None:
                 request.setdefault("name", app)
-            if intent is not None:
-                self.request("POST", f"{JOBS}/check", request | intent)
+            self.request("POST", f"{JOBS}/check", request | intent)
         if not source and input is not None and not isinstance(input, Job) and "inputFrom" not in request:
             request["files"] = upload_input(self._connection(), input, trust, hidden)
         return request
@@ -169,15 +144,6 @@ class Client:
     def job(self, id: str) -> Job:
         """A handle to an existing job."""
         return Job(id, self)
-
-    def request(self, method: str, path: str, body: object = None) -> Any:
-        """Calls any route with JSON."""
-        return self._connection().json(method, path, body)
-
-    def close(self) -> None:
-        """Closes the connections. Jobs keep running."""
-        self._http.close()
-        self._http = Http(self._http.endpoint)
 
     def __enter__(self) -> Client:
         return self
@@ -193,289 +159,3 @@ class Client:
         elif isinstance(input, str) and input.startswith("job:") and not os.path.exists(input):
             fields["inputFrom"] = input.removeprefix("job:")
         return fields
-
-    def _call(self, method: str, path: str, body: object = None) -> Any:
-        """Repeats an idempotent request until the coordinator answers."""
-        return next(self._follow(lambda http: [http.json(method, path, body)]))
-
-    def _connection(self) -> Http:
-        """A local coordinator has a new port and token after each start."""
-        data_dir = self._http.endpoint.data_dir
-        if data_dir is not None and self._http.endpoint.has_stopped():
-            if not data_dir.exists():
-                raise NightshiftError("NS_E_JOB_UNKNOWN", f"{data_dir} was removed", "connect and submit again")
-            self._http = Http(find_local(data_dir))
-        return self._http
-
-    def _follow[T](self, read: Callable[[Http], Iterable[T]], deadline: float | None = None) -> Iterator[T]:
-        """Calls `read` again after each outage."""
-        while True:
-            try:
-                yield from read(self._connection())
-                return
-            except NightshiftError as error:
-                if error.code != "NS_E_NO_COORDINATOR":
-                    raise
-                if deadline is not None and time.monotonic() >= deadline:
-                    raise TimeoutError(error.message) from None
-            time.sleep(RETRY_S)
-
-
-@dataclass(frozen=True)
-class Job:
-    """A submitted job. Waiting and downloading continue across disconnects and coordinator restarts."""
-
-    id: str
-    _client: Client = field(repr=False, compare=False)
-
-    def status(self) -> dict[str, Any]:
-        return self._status(self._client._connection())
-
-    def events(self) -> Iterator[dict[str, Any]]:
-        """Yields the status after every change, ending with the final one."""
-
-        def read(http: Http) -> Iterator[dict[str, Any]]:
-            for line in http.lines(http.open("GET", f"{self._path}/events", timeout=STREAM_TIMEOUT_S)):
-                if line.startswith(b"data:"):
-                    yield (status := json.loads(line[5:]))
-                    if status["state"] in FINAL_STATES:
-                        return
-            raise NightshiftError("NS_E_NO_COORDINATOR", "the event stream ended early", "start the coordinator")
-
-        return self._client._follow(read)
-
-    def logs(self) -> Iterator[dict[str, Any]]:
-        """Yields each line that tasks print, as `chunk` and `text`, until the job ends."""
-
-        def read(http: Http) -> Iterable[tuple[int, bytes]]:
-            return enumerate(http.lines(http.open("GET", f"{self._path}/logs?follow=true", timeout=STREAM_TIMEOUT_S)))
-
-        seen = 0
-        for index, line in self._client._follow(read):
-            if index == seen:
-                seen += 1
-                yield json.loads(line)
-
-    def wait(self, timeout: float | None = None) -> dict[str, Any]:
-        """Returns the final status. Raises the job's error, NS_E_ABORTED, or TimeoutError, which leaves it running."""
-        for status in self.events() if timeout is None else self._poll(time.monotonic() + timeout):
-            if status["state"] in FINAL_STATES:
-                break
-        if status["state"] == "COMPLETED":
-            return status
-        error = status.get("error") or {"code": "NS_E_ABORTED", "message": f"job {self.id} was aborted"}
-        raise NightshiftError(error["code"], error["message"], error.get("remedy", "submit it again"))
-
-    def results(self, timeout: float | None = None) -> list[ResultFile]:
-        """Waits for the job, and lists its output."""
-        self.wait(timeout)
-        files = self._client._follow(lambda http: http.json("GET", f"{self._path}/results?links=false")["results"])
-        return [self._result_file(file) for file in files]
-
-    def as_completed(self, after: int | None = None) -> Iterator[ChunkOutcome]:
-        """Yields each result as it is accepted, each revocation and each failed chunk. Ends, or raises, like `wait`.
-
-        `after` is the cursor of an earlier outcome.
-        """
-        is_last = False
-        while not is_last:
-            outcomes, after, is_last = self._read_outcomes(after)
-            yield from outcomes
-        self.wait()
-
-    def finish(self, after: Literal["results", "checks", "runs"] = "checks") -> dict[str, Any]:
-        """Has the job start nothing new, and complete with what is computed. With "runs", running tasks end first."""
-        return dict(self._client._call("POST", f"{self._path}/finish?after={quote(after)}", {})["job"]["run"])
-
-    def partial_results(self) -> PartialResults:
-        """Returns what is finished so far without waiting, assembled if the assembler can do without the rest."""
-        reply = self._client.request("POST", f"{self._path}/partial-results?links=false", {})
-        files = [self._result_file(file) for file in reply["results"]]
-        missing = [chunk for first, last in reply["missing"] for chunk in range(first, last + 1)]
-        return PartialResults(files, missing, reply["isAssembled"], reply["warnings"])
-
-    def download(self, directory: StrPath, timeout: float | None = None) -> list[Path]:
-        """Waits for the job, and saves its output below `directory`."""
-        return [file.save(Path(directory, file.name)) for file in self.results(timeout)]
-
-    def abort(self) -> None:
-        self._client.request("POST", f"{self._path}/abort", {})
-
-    def update(
-        self, *, app: StrPath | None = None, hidden: bool | None = None, **settings: str | float | bool | list[str]
-    ) -> dict[str, Any]:
-        """Changes settings of the unfinished job, such as `budget="5"` or `task_timeout=600`. Returns its status.
-
-        `app` runs the chunks that have not begun.
-        """
-        if app is None:
-            return self._act("update", settings)
-        config = {"trust": self.status()["verification"]["trust"]}
-        return self._act("update", settings, app=self._client._prepare(app, None, config=config, hidden=hidden)["app"])
-
-    def pause(self) -> dict[str, Any]:
-        """Lets running work finish, and starts nothing new until `resume`."""
-        return self._act("pause", {})
-
-    def resume(self) -> dict[str, Any]:
-        return self._act("resume", {})
-
-    def retry(self, **settings: str | float | bool) -> dict[str, Any]:
-        """Continues the job after a failure, an abort or a partial result. It takes the settings of `update`."""
-        return self._act("retry", settings)
-
-    def _act(self, action: str, settings: Mapping[str, object], **more: str) -> dict[str, Any]:
-        if unknown := settings.keys() - set(SETTINGS):
-            raise TypeError(f"unknown settings {sorted(unknown)}; {action}() takes {', '.join(SETTINGS)}")
-        return dict(self._client.request("POST", f"{self._path}/{action}", {**settings, **more})["job"]["run"])
-
-    def _read_outcomes(self, after: int | None, deadline: float | None = None) -> tuple[list[ChunkOutcome], int, bool]:
-        """Waits a while for outcomes. Also returns the next cursor, and whether the job has no more."""
-
-        def read(http: Http) -> list[Any]:
-            wait = RESULT_WAIT_S if deadline is None else min(RESULT_WAIT_S, max(0, deadline - time.monotonic()))
-            path = f"{self._path}/result-events?wait={wait:.3f}" + ("" if after is None else f"&after={after}")
-            return [http.read_json(http.open("GET", path, timeout=STREAM_TIMEOUT_S))]
-
-        page = next(self._client._follow(read, deadline))
-        outcomes = [
-            ChunkOutcome(
-                kind=event["kind"],
-                cursor=event["cursor"],
-                chunk=event["chunk"],
-                key=event.get("key"),
-                app=event["app"],
-                app_hash=event["appHash"],
-                workers=event["workers"],
-                checked=event["checked"],
-                files=[self._result_file({**file, "name": file["path"]}) for file in event["files"]],
-                error=event.get("error"),
-            )
-            for event in page["events"]
-        ]
-        return outcomes, page["cursor"], page["isLast"]
-
-    def _result_file(self, listed: Mapping[str, str]) -> ResultFile:
-        return ResultFile(_safe_name(listed["name"]), int(listed["size"]), listed["sha256"], self._client)
-
-    @property
-    def _path(self) -> str:
-        return f"{JOBS}/{quote(self.id, safe='')}"
-
-    def _status(self, http: Http) -> dict[str, Any]:
-        run = http.read_json(http.open("GET", self._path, timeout=STREAM_TIMEOUT_S))["job"]["run"]
-        if run is None:
-            raise NightshiftError("NS_E_JOB_STATE", f"job {self.id} is a draft", "start it where it was created")
-        return dict(run)
-
-    def _poll(self, deadline: float) -> Iterator[dict[str, Any]]:
-        """A read of the event stream cannot be cut short at the deadline."""
-        while True:
-            yield from self._client._follow(lambda http: [self._status(http)], deadline)
-            left = deadline - time.monotonic()
-            if left <= 0:
-                raise TimeoutError(f"job {self.id} has not ended yet")
-            time.sleep(min(left, RETRY_S))
-
-
-@dataclass(frozen=True)
-class ChunkOutcome:
-    """A result was accepted or revoked, or a chunk has failed. A revoked or failed chunk may be accepted later."""
-
-    kind: Literal["accepted", "revoked", "failed"]
-    cursor: int
-    chunk: int
-    key: str | None
-    app: str
-    app_hash: str
-    workers: list[str]
-    checked: bool
-    """A second run, the coordinator's own run or the app's checker has confirmed it."""
-    files: list[ResultFile]
-    error: str | None
-
-    @property
-    def revoked(self) -> bool:
-        return self.kind == "revoked"
-
-    def file(self, name: str) -> ResultFile:
-        """Raises if the outcome has no such file, so that a script cannot overlook a revocation or a failure."""
-        for file in self.files:
-            if file.name == name:
-                return file
-        subject = f"chunk {self.chunk}" if self.key is None else f"the chunk {self.key!r}"
-        if self.kind == "accepted":
-            remedy = f"its files are {[file.name for file in self.files]}"
-            raise NightshiftError("NS_E_BLOB_MISSING", f"the result of {subject} has no file {name}", remedy)
-        if self.kind == "failed":
-            raise NightshiftError("NS_E_CHUNK_FAILED", f"{subject} has failed: {self.error}", "check its kind first")
-        remedy = "check its kind first, and undo what you did with the earlier result; another one will follow"
-        raise NightshiftError("NS_E_RESULT_WRONG", f"the result of {subject} was revoked", remedy)
-
-
-@dataclass(frozen=True)
-class ResultFile:
-    """A file of a job's output. Its content is checked against `sha256`."""
-
-    name: str
-    size: int
-    sha256: str
-    _client: Client = field(repr=False, compare=False)
-
-    def read(self) -> bytes:
-        return b"".join(self._chunks())
-
-    def text(self, encoding: str = "utf-8") -> str:
-        return self.read().decode(encoding)
-
-    def save(self, path: StrPath) -> Path:
-        """Creates parent directories, and replaces `path` only once the content is complete and verified."""
-        path = Path(path)
-        # In save(f"out/{file.name}") the program chose "out", and the job the rest.
-        chosen = self.name.count("/") if str(path.absolute()).endswith(f"/{self.name}") else 0
-        for part in [path, *path.parents[:chosen]]:
-            if part.is_symlink():
-                raise NightshiftError("NS_E_PATH_UNSAFE", f"{part} is a symlink", "save the results elsewhere")
-        path.parent.mkdir(parents=True, exist_ok=True)
-        partial = path.parent / f".nightshift-{os.urandom(8).hex()}"
-        try:
-            with partial.open("xb") as file:
-                file.writelines(self._chunks())
-            return partial.replace(path)
-        finally:
-            partial.unlink(missing_ok=True)
-
-    def _chunks(self) -> Iterator[bytes]:
-        digest, size = hashlib.sha256(), 0
-
-        def read(http: Http) -> Iterator[bytes]:
-            headers = {"range": f"bytes={size}-"} if size else {}
-            path = f"{CONTENT}/{quote(self.sha256, safe='')}"
-            return http.chunks(http.open("GET", path, None, headers, timeout=STREAM_TIMEOUT_S))
-
-        for chunk in self._client._follow(read):
-            digest.update(chunk)
-            size += len(chunk)
-            if size > self.size:
-                break
-            yield chunk
-        if (size, digest.hexdigest()) != (self.size, self.sha256):
-            remedy = "download it again; if that fails too, run the job again"
-            raise NightshiftError("NS_E_BLOB_CORRUPT", f"{self.name} does not match its checksum", remedy)
-
-
-@dataclass(frozen=True)
-class PartialResults:
-    """What a job has finished so far. Unless `is_assembled`, each chunk has a directory named by its number."""
-
-    files: list[ResultFile]
-    missing: list[int]
-    is_assembled: bool
-    warnings: list[str]
-
-
-def _safe_name(name: str) -> str:
-    """Names become paths, and git must not take a result for a repository."""
-    if "\0" in name or not {"", ".", ".."}.isdisjoint(name.split("/")):
-        raise NightshiftError("NS_E_PATH_UNSAFE", f"a result is named {name!r}", "tell the coordinator's operator")
-    return GIT_NAME.sub(r"\1.off", name)

@@ -109,8 +109,21 @@ def _upload(http: Http, name: str, file: IO[bytes]) -> dict[str, Any]:
     return {"path": unicodedata.normalize("NFC", name), "sha256": content["sha256"], "size": content["size"]}
 
 
-def prepare_directories(endpoint: Endpoint, request: dict[str, Any], intent: dict[str, Any] | None) -> dict[str, Any]:
+def block_name(block: StrPath) -> str:
+    return block if isinstance(block, str) else os.path.abspath(block)
+
+
+def is_directory(name: str) -> bool:
+    """Whether a block is given as a path, and not by the name that it was pushed under."""
+    return name.startswith(".") or "/" in name
+
+
+def prepare_directories(
+    endpoint: Endpoint, request: dict[str, Any], intent: dict[str, Any] | None, hidden: bool | None
+) -> dict[str, Any]:
     """Has the command line upload the request's blocks and apply their template."""
+    if hidden is not None:
+        request = request | {"hidden": hidden}
     address = {"url": endpoint.url, "key": endpoint.token} | ({"ca": endpoint.ca} if endpoint.ca else {})
     target = {"address": address} if endpoint.data_dir is None else {"dataDir": str(endpoint.data_dir)}
     command = [*_find_cli(endpoint), "job", "prepare", "--output", "json"]

@@ -5,7 +5,8 @@ import time
 from collections import deque
 from typing import Any
 
-from ._client import ChunkOutcome, Client, Job
+from ._connection import Connection
+from ._job_handle import ChunkOutcome, Job
 from ._job_inputs import StrPath, upload_input
 
 MAX_INLINE_BYTES = 64 * 1024
@@ -14,7 +15,7 @@ MAX_INLINE_BYTES = 64 * 1024
 class OpenJob(Job):
     """Its methods wait out a restart of the coordinator. A `with` block that ends without an exception closes it."""
 
-    def __init__(self, id: str, client: Client, cursor: int) -> None:
+    def __init__(self, id: str, client: Connection, cursor: int) -> None:
         super().__init__(id, client)
         self._unread: deque[ChunkOutcome] = deque()
         self._returned = cursor

@@ -14,15 +14,15 @@ from collections import deque
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from ._carry_over import CarryOverNotice
 from ._errors import SerializationError
 from ._file_access import FileAccessLog, file_digest, is_installed, portable_path
+from ._fork.carry_over import CarryOverNotice
+from ._fork.module_state import ModuleRestorer
+from ._fork.namespace import Namespace
+from ._fork.settings import AppliedSettings, Changes
 from ._log_records import forward_records
-from ._module_state import ModuleRestorer
-from ._namespace import Namespace
 from ._pickling import dump_result, load_each
 from ._reducers import main_globals
-from ._settings import AppliedSettings, Changes
 from ._time_limit import TimeLimit
 
 if TYPE_CHECKING:

@@ -18,5 +18,3 @@ def warn_of_untested_python() -> None:
             *NEWEST_TESTED_PYTHON,
             *sys.version_info[:2],
         )
-
-

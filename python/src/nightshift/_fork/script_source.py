@@ -12,8 +12,8 @@ from collections.abc import Collection, Iterator
 from importlib.util import resolve_name
 from typing import NamedTuple
 
-from ._file_access import is_installed
-from ._reducers import main_globals
+from .._file_access import is_installed
+from .._reducers import main_globals
 
 _SETTER = re.compile(r"(set|register|unregister|enable|disable|install|patch|monkey_patch|configure|add)(_\w+)?|set\w+")
 _OTHER_SETTERS = {"use", "seed", "manual_seed", "update", "append", "pickle"}

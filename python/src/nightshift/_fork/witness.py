@@ -13,7 +13,7 @@ from itertools import chain
 from pathlib import PurePath
 from typing import Any
 
-from ._reducers import CachedFunction
+from .._reducers import CachedFunction
 
 _TRANSPARENT = {
     *(list, dict, set, collections.defaultdict, collections.OrderedDict, collections.Counter, collections.deque),

@@ -8,13 +8,13 @@ from importlib import import_module
 from types import FunctionType, MappingProxyType
 from typing import Any
 
-from . import _definitions
-from ._file_access import is_installed
-from ._needs import Needs
-from ._pickling import Cell, VariablePickler
-from ._reducers import CachedFunction, attribute_of, is_generator, main_globals
-from ._values import PartWriter, Value
-from ._witness import Witness, is_constant, is_transparent
+from .. import _definitions
+from .._file_access import is_installed
+from .._needs import Needs
+from .._pickling import Cell, VariablePickler
+from .._reducers import CachedFunction, attribute_of, is_generator, main_globals
+from .._values import PartWriter, Value
+from .witness import Witness, is_constant, is_transparent
 
 _CONTAINERS = {list, dict, set, bytearray}
 _PLAIN_CONTAINERS = {*_CONTAINERS, tuple, frozenset}

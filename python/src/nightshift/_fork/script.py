@@ -17,19 +17,20 @@ from collections.abc import Iterable
 from types import FunctionType
 from typing import Any
 
-from . import _assignments, _definitions
-from ._digest import digest_of
-from ._errors import SerializationError
-from ._image import MAIN, Contents, Group, Image, ImageEncoder, Name, label_of
-from ._lazy_imports import LazyImport, is_lazy_import
-from ._module_state import GENERATOR_WARNING, ModuleSnapshot, ModuleVariable
-from ._needs import Needs
-from ._reach import ABSENT, SKELETON, Need, Project, Reach, names_in_strings, subclasses_of
-from ._reducers import main_globals
-from ._script_source import ScriptSource
-from ._snapshot import Snapshot
-from ._values import TooLargeError
-from ._witness import Witness, is_constant
+from .. import _definitions
+from .._digest import digest_of
+from .._errors import SerializationError
+from .._needs import Needs
+from .._reducers import main_globals
+from .._values import TooLargeError
+from . import assignments
+from .image import MAIN, Contents, Group, Image, ImageEncoder, Name, label_of
+from .lazy_imports import LazyImport, is_lazy_import
+from .module_state import GENERATOR_WARNING, ModuleSnapshot, ModuleVariable
+from .reach import ABSENT, SKELETON, Need, Project, Reach, names_in_strings, subclasses_of
+from .script_source import ScriptSource
+from .snapshot import Snapshot
+from .witness import Witness, is_constant
 
 MAX_POSSIBLE_BYTES = 16 * 1024**2
 """Of a global that only a string may name."""
@@ -104,7 +105,7 @@ class SnapshotCache:
         main = main_globals()
         if len(self.variables) > MAX_CACHED_SNAPSHOTS:
             self.variables.clear()
-        before, self._assignment_counts = self._assignment_counts, dict(_assignments.counts)
+        before, self._assignment_counts = self._assignment_counts, dict(assignments.counts)
         assigned = {name for name, _ in self._assignment_counts.items() - before.items()}
         for (owner, name), known in list(self.variables.items()):
             if owner == MAIN and (name in assigned or main.get(name, ABSENT) is not known.value):
@@ -159,7 +160,7 @@ class _Capture:
 
     def _current_shape(self) -> object:
         subclasses: list[list[type]] = list(map(type.__subclasses__, self._bases))
-        return len(main_globals()), abc.get_cache_token(), subclasses, sum(_assignments.counts.values())
+        return len(main_globals()), abc.get_cache_token(), subclasses, sum(assignments.counts.values())
 
 
 class Script:
@@ -221,7 +222,7 @@ class Script:
                 self._warn(GENERATOR_WARNING % label_of(name))
         self._add_groups(contents, sent, reach)
         if assigned := reach.assigned - self._set_by_initializer:
-            _assignments.watch(self._source.assigned_again(assigned, reach.function_names))
+            assignments.watch(self._source.assigned_again(assigned, reach.function_names))
         for message in self._source.unshared_settings(reach.words, self._initializer_words, reach.function_names):
             self._warn(message)
         reference, values = encoder.encode(contents)

@@ -9,12 +9,12 @@ from collections.abc import Callable, Iterator
 from types import ModuleType
 from typing import Any
 
-from . import _definitions
-from ._errors import NightshiftError
-from ._image import MAIN, Group, Name, Reference, decode, label_of
-from ._needs import IDENTIFIER
-from ._pickling import load_each
-from ._reducers import main_globals
+from .. import _definitions
+from .._errors import NightshiftError
+from .._needs import IDENTIFIER
+from .._pickling import load_each
+from .._reducers import main_globals
+from .image import MAIN, Group, Name, Reference, decode, label_of
 
 _ABSENT = object()
 _DEFAULTS = ("__defaults__", "__kwdefaults__")

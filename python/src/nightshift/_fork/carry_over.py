@@ -9,9 +9,9 @@ from collections.abc import Callable, Iterable
 from types import CellType, FunctionType
 from typing import Any
 
-from ._definitions import known_key
-from ._image import Name, label_of
-from ._reducers import main_globals
+from .._definitions import known_key
+from .._reducers import main_globals
+from .image import Name, label_of
 
 MAX_OBJECTS = 2000
 """For each variable. Of a container that does not fit, only the length is compared."""

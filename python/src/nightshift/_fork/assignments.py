@@ -9,7 +9,7 @@ import dis
 import sys
 from collections import Counter
 
-from ._reducers import main_globals
+from .._reducers import main_globals
 
 _STORES = {code for name, code in dis.opmap.items() if name.startswith(("STORE_", "DELETE_"))}
 

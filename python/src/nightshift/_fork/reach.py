@@ -8,12 +8,12 @@ from collections.abc import Iterable
 from types import FunctionType, ModuleType
 from typing import Any, NamedTuple, Protocol
 
-from . import _definitions
-from ._image import MAIN, Name
-from ._lazy_imports import is_lazy_import
-from ._needs import IDENTIFIER, CodeUse, Needs, use_of
-from ._reducers import main_globals
-from ._snapshot import Snapshot
+from .. import _definitions
+from .._needs import IDENTIFIER, CodeUse, Needs, use_of
+from .._reducers import main_globals
+from .image import MAIN, Name
+from .lazy_imports import is_lazy_import
+from .snapshot import Snapshot
 
 ABSENT = object()
 SKELETON = "<skeleton>"

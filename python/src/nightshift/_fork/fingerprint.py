@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from types import FunctionType, ModuleType
 from typing import Any
 
-from ._reducers import GLOBAL_GENERATORS
+from .._reducers import GLOBAL_GENERATORS
 
 MAX_OBJECTS = 100_000
 MAX_BYTES = 16 * 1024**2

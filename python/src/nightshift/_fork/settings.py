@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 from importlib import import_module
 from typing import Any, NamedTuple
 
-from ._reducers import dump_copy
+from .._reducers import dump_copy
 
 Values = dict[str, Any]
 Changes = dict[tuple[str, str], bytes]

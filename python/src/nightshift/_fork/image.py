@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from ._values import Value, value_of
+from .._values import Value, value_of
 
 MAIN = ""
 MAX_REPEATED_BYTES = 2048

@@ -15,12 +15,12 @@ from importlib import import_module
 from types import FunctionType
 from typing import Any, NamedTuple
 
-from ._definitions import DISPATCH_REGISTRY, set_attribute
-from ._fingerprint import Fingerprint
-from ._lazy_imports import is_lazy_import
-from ._needs import Needs
-from ._pickling import VariablePickler
-from ._reducers import is_generator, is_single_dispatch
+from .._definitions import DISPATCH_REGISTRY, set_attribute
+from .._needs import Needs
+from .._pickling import VariablePickler
+from .._reducers import is_generator, is_single_dispatch
+from .fingerprint import Fingerprint
+from .lazy_imports import is_lazy_import
 
 MAX_STATE_BYTES = 64 * 1024**2
 GENERATOR_WARNING = (
