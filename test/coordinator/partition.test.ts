@@ -74,7 +74,7 @@ it('limits concurrent plans per user without blocking other users', async () => 
 
 it.each([
   ['lines', { count: 1, format: 'lines' }, ['a.txt', 'a.txt', 'b.txt', 'b.txt']],
-  ['rows', { count: 1, format: 'csv' }, ['a.txt', 'b.txt']],
+  ['rows', { count: 1, format: 'csv', header: true }, ['a.txt', 'b.txt']],
   ['bytes', { size: 2 }, ['a.txt', 'a.txt', 'b.txt', 'b.txt']],
   ['replicate', { n: 2 }, ['a.txt', 'a.txt', 'b.txt', 'b.txt']],
   ['passthrough', {}, ['a.txt', 'b.txt']],

@@ -40,7 +40,7 @@ it('refuses two lists of models', () => {
   )
 })
 
-it('matches offers by memory, and never one that reports none', () => {
+it('matches offers by memory and by a choice of models', () => {
   const common = { cores: 4, memoryMiB: 8192, diskMiB: 0, isolation: 'process', arch: '', runtimes: [] } as const
   const offer = { ...common, platforms: ['docker'], egress: false, gpus: [A100.model] }
   const none = { minCores: 0, minMemoryMiB: 0, minDiskMiB: 0, gpuCount: 0, arch: '', runtime: '', network: 'none' }
@@ -50,7 +50,8 @@ it('matches offers by memory, and never one that reports none', () => {
   }
   expect(codes({ min_gpu_memory: 40 }, 40_960)).toEqual([])
   expect(codes({ min_gpu_memory: 40 }, 15_360)).toEqual(['GPU_MISSING'])
-  expect(codes({ gpu_models: ['A100', 'H100'] })).toEqual(['GPU_MISSING'])
+  expect(codes({ gpu_models: ['A100', 'H100'] })).toEqual([])
+  expect(codes({ gpu_models: ['T4', 'H100'] })).toEqual(['GPU_MISSING'])
   expect(codes({ gpu: ['A100'] })).toEqual([])
 })
 

@@ -31,7 +31,9 @@ it('limits concurrent output listings per user', async () => {
     get: (_: unknown, id: string) => ({ order: { id, createdAt: 0 }, job: coordinator.jobs.get(id) }),
     sourceOf: (_: string): unknown => coordinator.jobs
   }
-  dataRoutes(taggedRoutes('data', server), { coordinator, jobList, key: new ServiceKey(Buffer.alloc(32)) } as Service)
+  const downloads = { expect: (..._: unknown[]): void => undefined }
+  const service = { coordinator, jobList, downloads, key: new ServiceKey(Buffer.alloc(32)) } as unknown as Service
+  dataRoutes(taggedRoutes('data', server), service)
   const url = await server.listen({ host: '127.0.0.1', port: 0 })
   const ask = async (id: string): Promise<unknown> => await (await fetch(`${url}/jobs/${id}/results`)).json()
   const answers = Promise.all(ids.map(ask))

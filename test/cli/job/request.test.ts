@@ -22,12 +22,14 @@ const TEMPLATE = {
   params: { partitioner: { count: 1000 }, app: { width: 3 }, assembler: {} }
 }
 
+const ACCEPTING = { post: async () => ({}) } as unknown as Nightshift
+
 it('omits URL passwords and signatures from the job name', async () => {
   const nameFor = async (input: string): Promise<unknown> =>
     (
       await uploadJob(
         TERMINAL,
-        {} as Nightshift,
+        ACCEPTING,
         await prepareJob(TERMINAL, { app: 'a@1', input }),
         new AbortController().signal
       )
@@ -60,7 +62,7 @@ describe('a job whose app has a template', () => {
       'join/app/main.py': 'pass\n',
       'template.json': { ...TEMPLATE, assembler: './join', params, config: { trust: 'private', retries: 2 } }
     })
-    const post = async (_: string, body: { manifest: { name: string } }) => ({ hash: body.manifest.name })
+    const post = async (_: string, body: { manifest?: { name: string } }) => ({ hash: body.manifest?.name })
     const client = { hasContent: async () => true, post } as unknown as Nightshift
     const typed = await prepareJob(TERMINAL, { app: dir, param: ['app.width=5', 'partitioner.size="8 MiB"'] })
     for (const job of [
@@ -210,7 +212,7 @@ describe('a job whose app has a template', () => {
     const sent = async (runsHere: boolean) =>
       await uploadJob(
         TERMINAL,
-        {} as Nightshift,
+        ACCEPTING,
         await prepareJob(TERMINAL, { template: 'a', runsHere }),
         new AbortController().signal
       )

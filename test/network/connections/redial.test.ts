@@ -1,4 +1,5 @@
 import { describe, expect, it, onTestFinished } from 'vitest'
+import { PROTOCOL_VERSION } from '../../../src/model/versions.ts'
 import { Prng } from '../../../src/cluster/chaos/prng.ts'
 import { ChaosProxy } from '../../../src/cluster/chaos/proxy.ts'
 import { startNode, type TestNode, until } from '../support/nodes.ts'
@@ -70,7 +71,7 @@ describe('redialling', () => {
     const worker = await startNode({ peers: [coordinator.address], version: 9 })
     await until(() => worker.transport.unreached().length === 1)
     expect(worker.transport.unreached()[0]).toMatchObject({
-      why: expect.stringMatching(/version 1, this node 9/) as string,
+      why: expect.stringMatching(`${PROTOCOL_VERSION}.*9|9.*${PROTOCOL_VERSION}`) as string,
       remedy: expect.stringContaining('same version') as string
     })
   })

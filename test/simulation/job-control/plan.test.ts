@@ -147,7 +147,7 @@ describe('a plan', () => {
     expect(missing?.remedy).toContain('device_requirements')
     expect(plan(networkOf({}), { replicas: 1 }).missing).toMatchObject({
       reason: { code: 'NO_WORKERS' },
-      remedy: expect.stringContaining('nightshift worker')
+      remedy: expect.stringContaining('nightshift invite')
     })
     expect(plan(network, { replicas: 3 }).missing?.reason.code).toBe('TOO_FEW_WORKERS')
   })

@@ -17,7 +17,8 @@ it('an untrusted no-bid reason does not recall the results of other workers', ()
   for (const name of ['stranger', 'w0', 'w1']) net.addWorker(name, { taskMs: 1000, slots: 1 })
   net.quiet(500)
   net.submit(simulatedJob(ID, { replicas: undefined }), 4)
-  const results = () => net.coordinator.jobs.get(ID)?.chunks.flatMap(chunk => attemptsIn(chunk, 'COMMITTED')) ?? []
+  const results = () =>
+    net.coordinator.jobs.get(ID)?.chunks.flatMap(chunk => attemptsIn(chunk, 'COMMITTED', 'REVEALED')) ?? []
   // One worker has a result, and no verifier remains.
   net.quiet(200)
   net.workers.delete('w1')
