@@ -42,9 +42,7 @@ class Round {
   }
 
   in(format: FeedFormat): Buffer {
-    const encoded = this.#encoded.get(format) ?? encode([...this.messages.values()], format)
-    this.#encoded.set(format, encoded)
-    return encoded
+    return this.#encoded.getOrInsertComputed(format, () => encode([...this.messages.values()], format))
   }
 }
 
@@ -156,10 +154,10 @@ export class JobFeed {
     const rounds = new Map<string, Round>()
     for (const reader of readers) {
       const { user } = reader
-      const round =
-        rounds.get(user.id) ??
-        new Round(new Map(updates.flatMap(([id, messages]) => (jobList.isVisible(user, id) ? messages : []))))
-      rounds.set(user.id, round)
+      const round = rounds.getOrInsertComputed(
+        user.id,
+        () => new Round(new Map(updates.flatMap(([id, messages]) => (jobList.isVisible(user, id) ? messages : []))))
+      )
       if (round.messages.size === 0) continue
       const { next, backlog } = reader
       const isCaughtUp = next === undefined && backlog.isEmpty

@@ -73,9 +73,7 @@ export class LiveFeed {
     const known = new Map<string, readonly Buffer[]>()
     const once = (key: readonly unknown[], make: () => readonly string[]): readonly Buffer[] => {
       const name = JSON.stringify(key)
-      const events = known.get(name) ?? make().flatMap(text => (text === '' ? [] : Buffer.from(text)))
-      known.set(name, events)
-      return events
+      return known.getOrInsertComputed(name, () => make().flatMap(text => (text === '' ? [] : Buffer.from(text))))
     }
     for (const subscriber of subscribers) {
       const { user, job = '', isNew } = subscriber
@@ -112,8 +110,7 @@ export class LiveFeed {
       }
       for (const id of ids) {
         if (!jobList.hasStarted(id) || !jobList.isVisible(user, id)) continue
-        const text = known.get(id) ?? JSON.stringify(jobUpdateView(jobList.get(user, id)))
-        known.set(id, text)
+        const text = known.getOrInsertComputed(id, () => JSON.stringify(jobUpdateView(jobList.get(user, id))))
         jobs.push(text)
         chars += text.length
         if (chars > EVENT_CHARS) end()

@@ -61,8 +61,7 @@ export class CountedResponse<Request extends IncomingMessage = IncomingMessage> 
   constructor(...made: [Request]) {
     super(...made)
     const socket: Socket & Parsed = this.req.socket
-    const open = pendingResponses.get(socket) ?? { count: 0 }
-    pendingResponses.set(socket, open)
+    const open = pendingResponses.getOrInsertComputed(socket, () => ({ count: 0 }))
     this.once('finish', () => {
       open.count--
       // Node calls this next if the response is the connection's last.

@@ -82,7 +82,7 @@ async function build(dir: string, command: OutCommand & { readonly name?: string
   const name = command.name ?? (await readBlock(dir)).block.manifest.platform_config.container
   if (name === undefined)
     throw new NightshiftError('NS_E_USAGE', 'the image has no name', { remedy: 'name it with --name' })
-  const leaving = new WaitController()
+  using leaving = new WaitController()
   try {
     const { id, bytes, archive } = await makeImage(name, recipe, leaving.signal)
     if (command.out !== undefined) {
@@ -98,8 +98,6 @@ async function build(dir: string, command: OutCommand & { readonly name?: string
     if (!leaving.signal.aborted) throw error
     say('you stopped the command; parts that were finished are kept')
     return leaving.exitCode
-  } finally {
-    leaving.close()
   }
 }
 

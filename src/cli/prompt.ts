@@ -9,15 +9,11 @@ import { orUndefined } from '../util/fallible.ts'
 /** Asks for one line at the terminal. Undefined without a terminal, and after Ctrl-C or Ctrl-D. */
 export async function promptLine(question: string): Promise<string | undefined> {
   if (!process.stdin.isTTY) return undefined
-  const dialog = createInterface({ input: process.stdin, output: process.stderr })
-  try {
-    return await new Promise(resolve => {
-      dialog.once('close', () => resolve(undefined))
-      dialog.question(`${question} `, answer => resolve(answer.trim()))
-    })
-  } finally {
-    dialog.close()
-  }
+  using dialog = createInterface({ input: process.stdin, output: process.stderr })
+  return await new Promise(resolve => {
+    dialog.once('close', () => resolve(undefined))
+    dialog.question(`${question} `, answer => resolve(answer.trim()))
+  })
 }
 
 /** Asks until the answer is a prefix of exactly one choice. */

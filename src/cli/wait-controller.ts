@@ -63,6 +63,10 @@ export class WaitController {
     clearTimeout(this.#timer)
   }
 
+  [Symbol.dispose](): void {
+    this.close()
+  }
+
   readonly #onSignal = (signal: NodeJS.Signals): void => {
     if (signal === 'SIGHUP' && this.#ignoresHangup) return
     if (this.signal.aborted) process.exit(128 + constants.signals[signal])

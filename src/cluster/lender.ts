@@ -13,7 +13,7 @@ import { managerOf, removeService, startService } from './service/service-node.t
 
 // The worker of `nightshift lend` is this machine's ordinary one, so that status, config, pause, wallet and service
 // apply to it. An idle one is restarted for a change, and so takes the caller's proxy and frees its caches. A busy one
-// applies the change while it runs, unless it is of an earlier release than this program.
+// applies the change while it runs, unless it has kept running through an upgrade.
 
 const MIN_ID_SUFFIX_CHARS = 4
 

@@ -274,11 +274,9 @@ const SIZES = new WeakMap<readonly { readonly path: string }[], number>()
 
 /** Size of a file list in short-path entries. Path length counts because untrusted workers control it. */
 export function listSize(files: readonly { readonly path: string }[] = []): number {
-  const size =
-    SIZES.get(files) ??
+  return SIZES.getOrInsertComputed(files, () =>
     files.reduce((sum, { path }) => sum + JSON.stringify(path).length / CHARS_PER_FILE, files.length)
-  SIZES.set(files, size)
-  return size
+  )
 }
 
 /** Whether the coordinator produced the result. A trusted worker's result has a commitment. */

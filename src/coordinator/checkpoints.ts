@@ -5,7 +5,6 @@ import type { Reason } from '../model/reasons.ts'
 import { attemptIsOpen } from '../model/states.ts'
 import { refFromWire, refToWire } from '../protocol/codec.ts'
 import type { Checkpoint, CheckpointTerms } from '../protocol/control.ts'
-import { fromHex } from '../util/hex.ts'
 import { isAuthoritative } from './verification/attempt-policy.ts'
 import type { Attempt } from './attempt.ts'
 import type { CheckpointFetched } from './events.ts'
@@ -72,7 +71,7 @@ export function onCheckpointFetched(turn: Turn, job: Job, { attempt: id, content
 }
 
 function acknowledge(turn: Turn, found: AttemptContext, sha256: string): void {
-  turn.send(found.attempt.worker, { checkpointAck: { attempt: idOf(found), sha256: fromHex(sha256) } })
+  turn.send(found.attempt.worker, { checkpointAck: { attempt: idOf(found), sha256: Uint8Array.fromHex(sha256) } })
 }
 
 export function dropCheckpoint(turn: Turn, job: Job, chunk: Chunk): void {

@@ -331,7 +331,7 @@ const CONTAINER_OPT_IN =
   'a worker that is not yours runs containers only with --containers-of-others, as a hostile one can freeze its ' +
   'machine; "nightshift status" there says what is missing'
 
-/** What the workers say about the containers that they do not offer. Earlier releases say nothing. */
+/** What the workers say about the containers that they do not offer. */
 function containerRefusals(workers: readonly WorkerView[]): readonly string[] {
   const lacking = workers.filter(({ offer }) => offer?.platforms.includes('docker') === false)
   return [...new Set(lacking.map(({ offer }) => offer?.whyNoContainers ?? CONTAINER_OPT_IN))].slice(0, 3)

@@ -52,8 +52,7 @@ export class Turn extends NodeTurn<CoordinatorState, CoordinatorEffect> {
   /** Queues a reveal request. Requests are grouped by worker and batch, and sent at the end of the turn. */
   askReveal(worker: string, batch: string, item: RevealItem, { drawFollows = false } = {}): void {
     const key = `${worker} ${batch}`
-    const asked = this.reveals.get(key) ?? { worker, drawFollows, items: [] }
-    this.reveals.set(key, asked)
+    const asked = this.reveals.getOrInsertComputed(key, () => ({ worker, drawFollows, items: [] }))
     asked.items.push(item)
   }
 
@@ -75,9 +74,8 @@ export class Turn extends NodeTurn<CoordinatorState, CoordinatorEffect> {
   #collectPost({ kind, holdId, credit, amount }: EntryTransfer): void {
     if (kind !== 'post' || holdId === undefined || !credit.startsWith(PEER)) return
     const worker = credit.slice(PEER.length)
-    const holds = this.posted.get(worker) ?? []
+    const holds = this.posted.getOrInsert(worker, [])
     holds.push({ holdId, amount: BigInt(amount) })
-    this.posted.set(worker, holds)
   }
 
   saveChunk(job: Job, chunk: Chunk): void {

@@ -43,8 +43,7 @@ export function wakeWorker({ state, woken }: Turn, worker: WorkerView): void {
 
 /** @param network its host network, if that is known */
 export function onWorkerUp({ state, now }: Turn, peer: string, network?: string): void {
-  const worker = state.workers.get(peer) ?? newWorker(peer, true)
-  state.workers.set(peer, worker)
+  const worker = state.workers.getOrInsertComputed(peer, () => newWorker(peer, true))
   worker.connectedAt = now
   worker.connected = true
   worker.draining = false

@@ -61,9 +61,21 @@ function jsonBody(body: unknown): RequestInit {
   return body === undefined ? {} : { body: JSON.stringify(body), headers: { 'content-type': 'application/json' } }
 }
 
+/** By request: the idempotency key of a POST that got no response, and may have taken effect all the same. */
+const unanswered = new Map<string, string>()
+
 /** Sends a JSON request. Failures throw a `ApiRequestError` with a code and a remedy. */
 export async function requestApi<T>(method: string, path: string, body?: unknown, signal?: AbortSignal): Promise<T> {
-  const response = await send(method, path, { signal, ...jsonBody(body) })
+  const init = jsonBody(body)
+  const headers = new Headers(init.headers)
+  const request = JSON.stringify([path, body])
+  const key = unanswered.get(request) ?? crypto.getRandomValues(new Uint8Array(16)).toHex()
+  unanswered.delete(request)
+  if (method === 'POST') headers.set('idempotency-key', key)
+  const response = await send(method, path, { ...init, signal, headers }).catch((error: unknown) => {
+    if (method === 'POST' && isNodeUnreachable(error)) unanswered.set(request, key)
+    throw error
+  })
   const text = await response.text()
   return (text === '' ? undefined : JSON.parse(text)) as T
 }

@@ -2,12 +2,11 @@ import type { Static } from '@sinclair/typebox'
 import { QueryClient, useQuery, type UseQueryResult } from '@tanstack/react-query'
 import type { UserView } from '../api/routes/accounts.ts'
 import type { JobSchema } from '../api/routes/job-schemas.ts'
-import type { JobView } from '../model/job.ts'
 import { requestApi, isNodeUnreachable, ApiRequestError } from './connection.ts'
 
 // API response types and query hooks. Only types are imported from the server.
 
-export type ListedJob = Omit<Static<typeof JobSchema>, 'run'> & { readonly run: JobView | null }
+export type ListedJob = Static<typeof JobSchema>
 
 export interface CatalogItem {
   readonly id: string
@@ -42,6 +41,7 @@ export interface Result {
   readonly name: string
   readonly link: string
   readonly size: string
+  readonly sha256: string
 }
 
 export const queryClient = new QueryClient({
@@ -59,7 +59,9 @@ export function useApiQuery<T>(path: string | undefined, everyMs?: number): UseQ
     queryKey: [path ?? ''],
     enabled: path !== undefined,
     queryFn: async ({ signal }) => await requestApi<T>('GET', path ?? '', undefined, signal),
-    refetchInterval: everyMs
+    refetchInterval: everyMs,
+    // The next poll is its retry, and until then the page must know that its data is stale.
+    ...(everyMs !== undefined && { retry: false })
   })
 }
 

@@ -1,4 +1,4 @@
-import type { JobView } from '../model/job.ts'
+import type { JobView } from '../model/job-view.ts'
 import type { ListedJob } from './data.ts'
 
 const whole = new Intl.NumberFormat('en', { maximumFractionDigits: 0 })

@@ -28,9 +28,11 @@ export function WorkerPages({ problem }: { problem: unknown }) {
     <Shell menu={MENU} who="Your machine" line={status.error === null ? 'live' : 'away'}>
       <Switch>
         <Route path="/settings/hours" component={WorkerHoursPage} />
-        <Route path="/settings/limits" component={WorkerLimitsPage} />
+        <Route path="/settings/limits">
+          <WorkerLimitsPage status={status.data} />
+        </Route>
         <Route path="/">
-          <WorkerHomePage status={status.data} />
+          {status.error === null ? <WorkerHomePage status={status.data} /> : <FailureNotice error={status.error} />}
         </Route>
         <Route>
           <NotFoundPage what="page" href="/" place="Go home" />

@@ -12,20 +12,16 @@ export async function fileSha256(
   opener: (path: string) => Promise<FileHandle> = open
 ): Promise<string> {
   const hash = createHash('sha256')
-  const file = await opener(path)
-  try {
-    let [buffer, other] = [Buffer.allocUnsafeSlow(HASH_BYTES), Buffer.allocUnsafeSlow(HASH_BYTES)]
-    let reading = file.read(buffer)
-    for (;;) {
-      const { bytesRead } = await reading
-      signal?.throwIfAborted()
-      if (bytesRead === 0) return hash.digest('hex')
-      reading = file.read(other)
-      hash.update(buffer.subarray(0, bytesRead))
-      ;[buffer, other] = [other, buffer]
-    }
-  } finally {
-    await file.close()
+  await using file = await opener(path)
+  let [buffer, other] = [Buffer.allocUnsafeSlow(HASH_BYTES), Buffer.allocUnsafeSlow(HASH_BYTES)]
+  let reading = file.read(buffer)
+  for (;;) {
+    const { bytesRead } = await reading
+    signal?.throwIfAborted()
+    if (bytesRead === 0) return hash.digest('hex')
+    reading = file.read(other)
+    hash.update(buffer.subarray(0, bytesRead))
+    ;[buffer, other] = [other, buffer]
   }
 }
 

@@ -46,12 +46,8 @@ export async function* fileBytes(
   path: string,
   options: { readonly start?: number; readonly end?: number; readonly highWaterMark?: number } = {}
 ): AsyncGenerator<Uint8Array> {
-  const file = await openChecked(path)
-  try {
-    yield* file.createReadStream({ ...options, autoClose: false })
-  } finally {
-    await file.close()
-  }
+  await using file = await openChecked(path)
+  yield* file.createReadStream({ ...options, autoClose: false })
 }
 
 export async function fileText(path: string): Promise<string> {
@@ -69,11 +65,7 @@ export async function readStateFile(path: string): Promise<string> {
 
 /** The text of a file that this user owns; undefined for another user's. */
 export async function ownText(path: string): Promise<string | undefined> {
-  const file = await open(path, constants.O_NOFOLLOW | constants.O_NONBLOCK)
-  try {
-    const { uid } = await file.stat()
-    return uid === (process.getuid?.() ?? uid) ? await file.readFile('utf8') : undefined
-  } finally {
-    await file.close()
-  }
+  await using file = await open(path, constants.O_NOFOLLOW | constants.O_NONBLOCK)
+  const { uid } = await file.stat()
+  return uid === (process.getuid?.() ?? uid) ? await file.readFile('utf8') : undefined
 }

@@ -8,7 +8,6 @@ import type { Signer } from '../model/services.ts'
 import type { Incarnation as WireIncarnation, Receipt as WireReceipt } from '../protocol/control.ts'
 import { format1PaymentText } from '../protocol/format-1-signatures.ts'
 import { canonicalText, documentHash, isSignedBy, signDocument } from '../protocol/signed-document.ts'
-import { fromHex, hex } from '../util/hex.ts'
 import type { Incarnation } from './incarnation.ts'
 
 /** Maximum holds per receipt. */
@@ -158,20 +157,20 @@ export function receiptToWire(
 ): WireReceipt {
   return {
     body: new Uint8Array(Buffer.from(body, 'utf8')),
-    signature: fromHex(signature),
-    countersignature: fromHex(countersignature)
+    signature: Uint8Array.fromHex(signature),
+    countersignature: Uint8Array.fromHex(countersignature)
   }
 }
 
 /** @throws NS_E_RECEIPT for a receipt that is malformed or not signed by its payer */
 export function receiptFromWire(wire: WireReceipt, signer: Pick<Signer, 'verify'>): SignedReceipt {
-  return openReceipt(Buffer.from(wire.body).toString('utf8'), hex(wire.signature), signer)
+  return openReceipt(Buffer.from(wire.body).toString('utf8'), wire.signature.toHex(), signer)
 }
 
 export function incarnationToWire({ incarnation, bootId, signature }: Incarnation): WireIncarnation {
-  return { incarnation, bootId: fromHex(bootId), signature: fromHex(signature) }
+  return { incarnation, bootId: Uint8Array.fromHex(bootId), signature: Uint8Array.fromHex(signature) }
 }
 
 export function incarnationFromWire({ incarnation, bootId, signature }: WireIncarnation): Incarnation {
-  return { incarnation, bootId: hex(bootId), signature: hex(signature) }
+  return { incarnation, bootId: bootId.toHex(), signature: signature.toHex() }
 }

@@ -2,19 +2,11 @@ import { type Static, Type } from '@sinclair/typebox'
 import { type Block, type BlockKind, type DataLocation, DataLocationSchema, JobParams } from './block.ts'
 import { closed, type FileRef, FileRefSchema } from './files.ts'
 import { LIMITS } from './limits.ts'
+import type { JobView } from './job-view.ts'
 import type { Image } from './machine.ts'
 import type { Advice, Reason } from './reasons.ts'
 import type { BlobRef } from './services.ts'
-import type { JobState } from './states.ts'
-import type { LostTime } from './lost-time.ts'
-import type { HistoryEntry } from './job-history.ts'
 import { type CHANGEABLE_SETTINGS, type JobConfig, JobConfigSchema, type REVISED_SETTINGS } from './job-settings.ts'
-import type { ReuseView } from './reuse.ts'
-import type { DirectView } from './direct.ts'
-import type { Coverage, VolunteerShare } from './coverage.ts'
-import type { AcceptedDifference, Dispute } from './comparison.ts'
-import type { OpenJobView } from './open-job.ts'
-import type { ChunkRange } from './partial-result.ts'
 
 export type JobSettings = Partial<Pick<JobConfig, (typeof CHANGEABLE_SETTINGS)[number]>>
 
@@ -128,7 +120,7 @@ export interface JobError {
   readonly code: string
   readonly message: string
   readonly remedy?: string
-  /** why the chunk that it names has failed, such as EXIT_NONZERO; absent before 0.7 */
+  /** why the chunk that it names has failed, such as EXIT_NONZERO */
   readonly reasonCode?: string
   /** the option in `remedy` that raises the limit which that chunk has exceeded, such as "--memory 512M" */
   readonly limitOption?: string
@@ -137,139 +129,6 @@ export interface JobError {
 export interface JobWarning extends Advice {
   /** the owner can still act on it, so clients show it at once */
   readonly isUrgent?: true
-}
-
-export interface JobChecks {
-  /** closed batches of single results */
-  readonly batches: number
-  /** results of batches that were run again */
-  readonly audits: number
-  /** results that were revoked because another one of their worker was wrong */
-  readonly revoked: number
-  /** chunks with more than one result */
-  readonly comparisons: number
-  /** comparisons in which the reference run agreed with none of several workers */
-  readonly disagreements: number
-  /** results of the owner's own machines that a reference run contradicted */
-  readonly ownDiffered?: number
-}
-
-interface VerificationView {
-  /** percent: the share of correct results that the job promises in the long run */
-  readonly confidence: number
-  /** only a sample of proven workers' results is checked */
-  readonly isSampled?: true
-  readonly trust: string
-  readonly checks: JobChecks
-  /** what was checked in this job; absent before any result, and in jobs of earlier releases */
-  readonly coverage?: Coverage
-  /** the latest results that differed, where they were compared by content */
-  readonly differences?: readonly Dispute[]
-  readonly tolerance?: number
-  /** the largest difference between two results that counted as equal */
-  readonly largestAccepted?: AcceptedDifference
-  readonly volunteers?: VolunteerShare
-  /** the files that are not compared, and the parts of others that differed and that the comparator leaves out */
-  readonly unverifiedParts?: readonly string[]
-  /** the globs of `check` that no result has matched so far */
-  readonly unmatchedChecks?: readonly string[]
-  /** chunks whose differing results the rules made equal to those of other chunks */
-  readonly blindChunks?: number
-  /** long-run mean percentage of correct results, and no bound for this job; 0 for a non-deterministic app */
-  readonly achieved?: number
-  /** the app's checker cannot prove a result right, so there is no `achieved` */
-  readonly plausibleOnly?: true
-  /** executions per accepted result so far */
-  readonly overhead: number
-  /** the app proved non-deterministic: two runs of one chunk on the coordinator differed */
-  readonly suspect: boolean
-}
-
-/** How much of its data a step of the coordinator has read: fetching, partitioning, assembling or delivering. */
-export interface StepView {
-  readonly bytes: number
-  readonly total: number
-  readonly bytesPerSecond: number
-}
-
-export interface LeftOutChunks {
-  readonly count: number
-  /** the first of them; the job's partial results list all */
-  readonly ranges: readonly ChunkRange[]
-}
-
-/** A job as the API and the CLI show it. */
-export interface JobView {
-  /** a job of `map` on the owner's machines: its chunks are commands, and it stores no results */
-  readonly isCommandJob?: true
-  readonly id: string
-  /** who submitted it */
-  readonly user: string
-  readonly name: string
-  readonly state: JobState
-  /** why the job is stalled, or is still SUBMITTED */
-  readonly reason?: Reason
-  /** it starts nothing until it is resumed, and is STALLED where it would be RUNNING */
-  readonly isPaused?: true
-  /** it has ended, and `job retry` can continue it */
-  readonly canRetry?: true
-  /** the current values of what `job update` can change */
-  readonly settings?: JobSettings
-  /** what users have done to it since it was submitted, oldest first */
-  readonly history?: readonly HistoryEntry[]
-  /** ids of the jobs that it follows */
-  readonly after?: readonly string[]
-  /** the one of them whose output is its input */
-  readonly inputFrom?: string
-  readonly reuse?: ReuseView
-  readonly open?: OpenJobView
-  /** the chunk whose result `--until` has found */
-  readonly found?: number
-  /** the chunks that it was finished without */
-  readonly leftOut?: LeftOutChunks
-  /** the apps that `app` has replaced, oldest first */
-  readonly earlierApps?: readonly string[]
-  /** its data stays in its buckets; `writers` are the workers that may write to the destination */
-  readonly direct?: DirectView
-  readonly error?: JobError
-  readonly createdAt: number
-  readonly endedAt?: number
-  /** when the job and its output are removed automatically */
-  readonly removedAt?: number
-  /** disk usage; only on request */
-  readonly bytes?: number
-  readonly app: string
-  readonly partitioner: string
-  readonly assembler: string
-  readonly priority: number
-  /** independent results that must agree, where the job fixed their number */
-  readonly replicas?: number
-  readonly verification: VerificationView
-  readonly warnings: readonly string[]
-  /** those of `warnings` that are urgent or suggest a command; absent if there are none, and before 0.7 */
-  readonly warningDetails?: readonly JobWarning[]
-  /** running time that had to be repeated, largest first; absent if there was none */
-  readonly lost?: readonly LostTime[]
-  readonly chunks: { readonly total: number; readonly done: number; readonly failed: number; readonly active: number }
-  /** recently decided chunks per second */
-  readonly rate: number
-  /** time until the last result, rounded up; unset while it is not known */
-  readonly etaMs?: number
-  /** while the job is partitioned or assembled by a built-in engine */
-  readonly step?: StepView
-  /** ByteChips spent and owed so far */
-  readonly cost: string
-  /** nominal price of own workers' free work, ByteChips */
-  readonly ownWork: string
-  readonly budget: string
-  /** attempts so far, with all replicas and retries */
-  readonly executions: number
-  readonly disputes: number
-  readonly referenceRuns: number
-  readonly strikes: number
-  readonly outputs: number
-  /** once the job has ended and the receipt is written */
-  readonly receipt?: BlobRef
 }
 
 /** The little that lists and pipelines need of a job, which is cheaper than a view. */

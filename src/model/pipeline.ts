@@ -1,4 +1,5 @@
-import type { JobError, JobView } from './job.ts'
+import type { JobError } from './job.ts'
+import type { JobView } from './job-view.ts'
 import { type Reason, reason } from './reasons.ts'
 
 /** What keeps a job from starting: `waiting` for now, `error` for good. With neither, it can start. */

@@ -1,16 +1,18 @@
 import { NightshiftError } from './errors.ts'
 
-export type JobState =
-  | 'SUBMITTED'
-  | 'PARTITIONING'
-  | 'RUNNING'
-  | 'SETTLING'
-  | 'ASSEMBLING'
-  | 'DELIVERING'
-  | 'COMPLETED'
-  | 'FAILED'
-  | 'CANCELLED'
-  | 'STALLED'
+export const JOB_STATES = [
+  'SUBMITTED',
+  'PARTITIONING',
+  'RUNNING',
+  'SETTLING',
+  'ASSEMBLING',
+  'DELIVERING',
+  'COMPLETED',
+  'FAILED',
+  'CANCELLED',
+  'STALLED'
+] as const
+export type JobState = (typeof JOB_STATES)[number]
 
 const ENDS = ['FAILED', 'CANCELLED'] as const
 

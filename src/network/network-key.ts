@@ -56,7 +56,7 @@ export async function readNetworkKey(file: string): Promise<Uint8Array> {
 
 /** Makes the key of a new private network, readable by its owner only. Throws NS_E_CONFIG when the file exists. */
 export async function createNetworkKey(file: string): Promise<void> {
-  const handle = await open(file, 'wx', 0o600).catch((cause: unknown) => {
+  await using handle = await open(file, 'wx', 0o600).catch((cause: unknown) => {
     const exists = (cause as { code?: string }).code === 'EEXIST'
     throw new NightshiftError('NS_E_CONFIG', exists ? `${file} exists already` : `${file} cannot be written`, {
       remedy: 'choose another name; a key that is overwritten locks this node out of its network',
@@ -70,7 +70,5 @@ export async function createNetworkKey(file: string): Promise<void> {
     // A partial file would block the next attempt.
     await removeFile(file)
     throw error
-  } finally {
-    await handle.close()
   }
 }

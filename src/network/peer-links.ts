@@ -80,8 +80,9 @@ export class PeerLinks implements PeerConnector {
 
   async connect(peer: string, addresses: readonly string[]): Promise<void> {
     this.#partners.set(peer, true)
-    const dial = this.#dials.get(peer) ?? this.#dial(peer, addresses).finally(() => this.#dials.delete(peer))
-    this.#dials.set(peer, dial)
+    const dial = this.#dials.getOrInsertComputed(peer, () =>
+      this.#dial(peer, addresses).finally(() => this.#dials.delete(peer))
+    )
     await dial
   }
 

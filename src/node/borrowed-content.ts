@@ -129,11 +129,9 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
   }
 
   async copy(sha256: string): Promise<void> {
-    let copy = this.#copies.get(sha256)
-    if (copy === undefined) {
-      copy = this.#copyNow(sha256).finally(() => this.#copies.delete(sha256))
-      this.#copies.set(sha256, copy)
-    }
+    const copy = this.#copies.getOrInsertComputed(sha256, () =>
+      this.#copyNow(sha256).finally(() => this.#copies.delete(sha256))
+    )
     await copy
   }
 
@@ -275,7 +273,7 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
     }
     await this.#options.store.batch([BORROWED.delete(sha256)])
     if (!('name' in borrowed)) return
-    const hasAlias = [...this.#borrowed.values()].some(other => 'name' in other && other.name === borrowed.name)
+    const hasAlias = this.#borrowed.values().some(other => 'name' in other && other.name === borrowed.name)
     if (!hasAlias) await removeFile(join(this.#options.dir, borrowed.name))
   }
 }

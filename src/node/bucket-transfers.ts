@@ -18,7 +18,6 @@ import {
 import type { ReceivedFrame } from '../protocol/transport.ts'
 import { expectManyListeners } from '#timers'
 import { Watchdog } from '../util/deadline.ts'
-import { hex } from '../util/hex.ts'
 import { DOWNLOAD_CAP, UPLOAD_CAP } from '../util/limits/bandwidth.ts'
 import { Limiter } from '../util/limits/limiter.ts'
 import type { Logger } from '../util/logger.ts'
@@ -83,7 +82,7 @@ export class BucketTransfers {
   noteLeases({ peer, messages }: ReceivedFrame): void {
     for (const { lease } of messages)
       if (lease?.isInBucket === true && lease.input?.sha256.length === 32)
-        this.#offered.set(`${peer} ${hex(lease.input.sha256)}`, 0)
+        this.#offered.set(`${peer} ${lease.input.sha256.toHex()}`, 0)
   }
 
   /** Gets a leased input from its bucket. Returns false if it has to come from the coordinator. */
@@ -171,8 +170,9 @@ export class BucketTransfers {
   ): Promise<IncomingMessage> {
     const isTrusted = grant.isOwners && this.#options.isOwn(peer)
     if (!isTrusted && !grant.url.startsWith('https://')) throw new Refusal('the worker requires HTTPS')
-    const connections = this.#connections.get(isTrusted) ?? openConnections(isTrusted, this.#options.routers)
-    this.#connections.set(isTrusted, connections)
+    const connections = this.#connections.getOrInsertComputed(isTrusted, () =>
+      openConnections(isTrusted, this.#options.routers)
+    )
     const response = await sendSigned(connections, grant, body, signal)
     if (response.statusCode === 200) return response
     response.destroy()

@@ -32,7 +32,7 @@ export function taskFetcher(parts: FetcherParts, colocated: readonly ColocatedNo
     isShared: (coordinator, sha256) =>
       coordinatorPolicy(state, coordinator).hasOwnerAccess &&
       !colocated.some(({ peer }) => peer === coordinator) &&
-      ![...state.attempts.values()].some(({ input }) => input.sha256 === sha256),
+      !state.attempts.values().some(({ input }) => input.sha256 === sha256),
     spareBytes: () => {
       const { diskMiB, isNearlyFull } = boundsOf(state)
       return isNearlyFull === true ? 0 : (diskMiB * MIB) / 2

@@ -17,10 +17,6 @@ export function availableMemoryShare(): number {
 
 /** Reads into the start of `target`, and returns the number of bytes. The file is open only meanwhile. */
 export async function readFileAt(path: string, target: Uint8Array, position: number, length: number): Promise<number> {
-  const file = await open(path, 'r')
-  try {
-    return (await file.read(target, 0, length, position)).bytesRead
-  } finally {
-    await file.close()
-  }
+  await using file = await open(path, 'r')
+  return (await file.read(target, 0, length, position)).bytesRead
 }

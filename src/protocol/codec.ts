@@ -2,7 +2,6 @@ import './protons-patches.ts'
 import * as varint from 'uint8-varint'
 import { type Reason, reason, type ReasonCode } from '../model/reasons.ts'
 import type { BlobRef } from '../model/services.ts'
-import { fromHex, hex } from '../util/hex.ts'
 import * as wire from './control.ts'
 
 type Body = keyof wire.Message
@@ -70,11 +69,11 @@ function encodeAs<K extends Body>(kind: K, message: wire.Message): Uint8Array<Ar
 }
 
 export function refToWire({ sha256, size }: BlobRef): wire.Ref {
-  return { sha256: fromHex(sha256), size, inline: new Uint8Array() }
+  return { sha256: Uint8Array.fromHex(sha256), size, inline: new Uint8Array() }
 }
 
 export function refFromWire({ sha256, size }: Pick<wire.Ref, 'sha256' | 'size'>): BlobRef {
-  return { sha256: hex(sha256), size }
+  return { sha256: sha256.toHex(), size }
 }
 
 /** Flattens a peer's reason to one line, so that it cannot inject lines into reports. */

@@ -110,7 +110,7 @@ export type Intent =
   | { readonly kind: 'claim'; readonly path: string }
 
 /** The answer to an intent. */
-export interface Grant {
+export interface PermitAnswer {
   /** an earlier holder of the lock or name has committed changes */
   readonly isBehind?: boolean | undefined
   /** another command has created the directory, or a server has the port */
@@ -215,7 +215,7 @@ export type SchedulingMessage =
   /** kill the command and return it; with `isInterrupt` it gets SIGINT and a moment to handle it */
   | { readonly type: 'cancel'; readonly seq: number; readonly isInterrupt?: boolean }
   /** answers `intent`. `claimed`: the directory, which is also taken if the caller's machine has it */
-  | ({ readonly type: 'permit'; readonly seq: number; readonly id: string; readonly claimed?: string } & Grant)
+  | ({ readonly type: 'permit'; readonly seq: number; readonly id: string; readonly claimed?: string } & PermitAnswer)
   /** report these held commands like assigned ones */
   | { readonly type: 'adopt'; readonly seqs: readonly number[] }
   /** delete these results, and kill those of the commands that were not adopted */

@@ -43,7 +43,7 @@ export function checkIntegerWidth({ manifest, files }: Block, platform: Platform
   if (!files.some(({ path }) => /^((python|site)-packages\/)?numpy\/__init__\.pyc?$/.test(path))) return
   throw new NightshiftError(
     'NS_E_PACKAGES',
-    `${manifest.name} uses numpy, whose default integer has 32 bits on python-wasm and silently overflows past 2,147,483,647`,
+    `${manifest.name} uses numpy, whose default integer has 32 bits on python-wasm and overflows without an error`,
     {
       remedy:
         'run it in a container, with 64 bits: nightshift app new NAME --requirements requirements.txt; or pass ' +

@@ -12,7 +12,6 @@ import { type Invitation, readInvitation, readLoginCode } from '../network/invit
 import { nodeSigner } from '../protocol/signing.ts'
 import { type Endpoint, endpointFile, peerEndpoint, readLogin } from '../api/endpoint.ts'
 import type { Login } from '../service/invitations.ts'
-import { fromHex, hex } from '../util/hex.ts'
 import { tryParseJson } from '../util/json.ts'
 import { ApiClient } from './client/api-client.ts'
 import { readUserTextFile } from '../fs/read-text.ts'
@@ -67,13 +66,13 @@ export async function logInWithKeyFile(file: string, invitation?: string): Promi
       remedy: "export it again on the lab's page, in the browser that has lent"
     })
   const { seed, invitation: stored }: KeyFile = exported
-  return await logInWithKey(readInvitation(invitation ?? stored), keyFromSeed(fromHex(seed)))
+  return await logInWithKey(readInvitation(invitation ?? stored), keyFromSeed(Uint8Array.fromHex(seed)))
 }
 
 async function logInWithKey({ id, ...contact }: Invitation, privateKey: Identity['privateKey']): Promise<Endpoint> {
   const peerId = peerIdFromPrivateKey(privateKey).toString()
   const signature = nodeSigner(peerId, privateKey.raw).sign(loginStatement(contact.peer, id))
-  return await logIn(contact, `/v1/auth/invitations/${id}/login`, { worker: peerId, signature: hex(signature) })
+  return await logIn(contact, `/v1/auth/invitations/${id}/login`, { worker: peerId, signature: signature.toHex() })
 }
 
 export async function logInWithCode(text: string): Promise<Endpoint> {

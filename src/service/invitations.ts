@@ -16,7 +16,6 @@ import type { Clock, Random, Store } from '../model/services.ts'
 import { writeInvitation, writeLoginCode } from '../network/invitation.ts'
 import { verifySignature } from '../protocol/signing.ts'
 import { BoundedMap } from '../util/bounded-map.ts'
-import { hex } from '../util/hex.ts'
 import type { JoinCodes } from './join-codes.ts'
 import type { InvitationRecord, User } from './records.ts'
 import { INVITATIONS, PEER_API } from './tables.ts'
@@ -148,7 +147,7 @@ export class Invitations {
     return await this.#mutex(async () => {
       const createdAt = clock.now()
       const record: InvitationRecord = {
-        id: hex(random.bytes(INVITATION_ID_BYTES)),
+        id: random.bytes(INVITATION_ID_BYTES).toHex(),
         name,
         createdAt,
         spending,
@@ -228,7 +227,7 @@ export class Invitations {
   ): Promise<{ readonly code: string; readonly endsAt: number }> {
     const { clock, people, random, store } = this.#context
     people.user(pending.userId)
-    const secret = hex(random.bytes(LOGIN_SECRET_BYTES))
+    const secret = random.bytes(LOGIN_SECRET_BYTES).toHex()
     const code = writeLoginCode({ ...this.#contact(this.name ?? coordinatorName(hostname()), addresses), id: secret })
     await this.#mutex(async () => {
       if (this.#published !== undefined) return
@@ -345,7 +344,7 @@ export class Invitations {
       name,
       peer: this.#context.coordinator.status().peerId,
       addresses: [...new Set([...preferred, ...addresses])],
-      networkKey: networkKey === undefined ? undefined : hex(networkKey)
+      networkKey: networkKey === undefined ? undefined : networkKey.toHex()
     }
   }
 }

@@ -212,9 +212,7 @@ export class JobList {
   }
 
   #sizeOf(order: Order): number {
-    const size = this.#sizes.get(order) ?? memoryOf(order)
-    this.#sizes.set(order, size)
-    return size
+    return this.#sizes.getOrInsertComputed(order, () => memoryOf(order))
   }
 
   /** Creates in-memory orders for jobs that have none, and drops the orders of removed jobs. */

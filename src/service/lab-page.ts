@@ -9,7 +9,7 @@ import { replaceFile } from '../fs/replace-file.ts'
 import { type BundleOffer, isValidOffer } from '../model/bundle.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { publicNameOf, visibleLine } from '../model/invitation.ts'
-import type { JobView } from '../model/job.ts'
+import type { JobView } from '../model/job-view.ts'
 import { programInJobName } from '../model/job-name.ts'
 import {
   type LabView,

@@ -60,8 +60,7 @@ export class Pipelines {
     const successors = new Map<string, string[]>()
     for (const other of list.startedIds())
       for (const predecessor of afterOf(other)) {
-        const known = successors.get(predecessor) ?? []
-        successors.set(predecessor, known)
+        const known = successors.getOrInsert(predecessor, [])
         known.push(other)
       }
     const ids = new Set([...reachable(id, afterOf), ...reachable(id, of => successors.get(of) ?? [])])

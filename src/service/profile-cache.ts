@@ -1,6 +1,6 @@
 import type { JobProfile } from '../coordinator/reports/profile/job-profile.ts'
 import { createSemaphore } from '../util/limits/semaphore.ts'
-import type { JobView } from '../model/job.ts'
+import type { JobView } from '../model/job-view.ts'
 
 const MAX_PROFILES = 3
 const MAX_VIEWS = 8

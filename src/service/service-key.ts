@@ -21,10 +21,9 @@ export class ServiceKey {
 
   /** Derives an independent subkey for one purpose. */
   for(purpose: string): Buffer {
-    const derived =
-      this.#derived.get(purpose) ?? Buffer.from(hkdfSync('sha256', this.#key, '', `nightshift/${purpose}/1`, KEY_BYTES))
-    this.#derived.set(purpose, derived)
-    return derived
+    return this.#derived.getOrInsertComputed(purpose, () =>
+      Buffer.from(hkdfSync('sha256', this.#key, '', `nightshift/${purpose}/1`, KEY_BYTES))
+    )
   }
 
   /** Computes the HMAC of a signed URL. */

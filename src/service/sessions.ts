@@ -112,7 +112,7 @@ export class Sessions {
   /** Finds a session by its proof alone, which does not authenticate a request. */
   withProof(proof: string): Session | undefined {
     const [hash, now] = [hashOf(proof), this.#context.clock.now()]
-    return [...this.#sessions.values()].find(session => session.proof === hash && session.endsAt > now)
+    return this.#sessions.values().find(session => session.proof === hash && session.endsAt > now)
   }
 
   async end({ id }: Session): Promise<void> {

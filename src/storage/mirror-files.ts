@@ -249,14 +249,10 @@ export async function firstLine(path: string): Promise<string> {
 
 async function endsWithNewline(path: string): Promise<boolean> {
   const { size } = await stat(path)
-  const file = await open(path, 'r')
-  try {
-    const last = Buffer.alloc(1)
-    await file.read(last, 0, 1, Math.max(0, size - 1))
-    return last[0] === 0x0a
-  } finally {
-    await file.close()
-  }
+  await using file = await open(path, 'r')
+  const last = Buffer.alloc(1)
+  await file.read(last, 0, 1, Math.max(0, size - 1))
+  return last[0] === 0x0a
 }
 
 export async function listMirrorFiles(dir: string): Promise<readonly MirrorFile[]> {

@@ -66,7 +66,7 @@ async function build(
   log: (message: string) => void
 ): Promise<Pick<RepairResult, 'position' | 'batches'> | undefined> {
   await removeDirectory(dir)
-  const level = await openLevel(dir)
+  await using level = await openLevel(dir)
   try {
     let pending: Write[] = []
     const flush = async (): Promise<void> => {
@@ -89,8 +89,6 @@ async function build(
     if (!(error instanceof NightshiftError)) throw syncError(error, dir)
     log(`snapshot ${position.n} cannot be replayed to the end: ${error.message}`)
     return undefined
-  } finally {
-    await level.close()
   }
 }
 

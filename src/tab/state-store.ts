@@ -1,7 +1,6 @@
 import { randomBytes } from '#crypto'
 import { DATA_FORMAT, dataFormatOf, FORMAT, migrationBatches } from '../kernel/migrations/formats.ts'
 import type { Store } from '../model/services.ts'
-import { fromHex, hex } from '../util/hex.ts'
 import type { TabDatabase, Writer } from './database.ts'
 import { TabError } from './messages.ts'
 
@@ -10,9 +9,9 @@ const SEED_BYTES = 32
 /** The seed of this browser's identity, which is created on first use. */
 export async function loadSeed(database: TabDatabase, write: Writer): Promise<Uint8Array> {
   const stored = await database.get('meta', 'key')
-  if (stored !== undefined) return fromHex(stored)
+  if (stored !== undefined) return Uint8Array.fromHex(stored)
   const seed = randomBytes(SEED_BYTES)
-  await write(async change => await change.objectStore('meta').add(hex(seed), 'key'))
+  await write(async change => await change.objectStore('meta').add(seed.toHex(), 'key'))
   return seed
 }
 

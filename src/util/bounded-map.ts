@@ -16,4 +16,15 @@ export class BoundedMap<K, V> extends Map<K, V> {
     }
     return this
   }
+
+  /** The inherited one does not call `set`, and so would evict nothing. */
+  override getOrInsertComputed(key: K, compute: (key: K) => V): V {
+    const value = this.has(key) ? (this.get(key) as V) : compute(key)
+    this.set(key, value)
+    return value
+  }
+
+  override getOrInsert(key: K, value: V): V {
+    return this.getOrInsertComputed(key, () => value)
+  }
 }

@@ -61,9 +61,7 @@ export class Median {
    * filling unused slots.
    */
   quantile(share: number): number {
-    const value = this.#quantiles.get(share) ?? this.#computeQuantile(share)
-    this.#quantiles.set(share, value)
-    return value
+    return this.#quantiles.getOrInsertComputed(share, () => this.#computeQuantile(share))
   }
 
   #computeQuantile(share: number): number {

@@ -30,9 +30,7 @@ const texts = new Map<string, Buffer>()
 
 /** The source of a bundled entry point, cached so that a running node is unaffected by an upgrade. */
 export function cachedProgramSource(name: string): Buffer {
-  const text = texts.get(name) ?? readFileSync(builtProgram(name))
-  texts.set(name, text)
-  return text
+  return texts.getOrInsertComputed(name, () => readFileSync(builtProgram(name)))
 }
 
 /** Spawns a cached program with only an IPC channel. The caller must handle its errors. */

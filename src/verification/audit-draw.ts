@@ -1,7 +1,6 @@
 import { Buffer } from '#buffer'
 import { sha256Parts } from '../model/sha256.ts'
 import type { AttemptId } from '../model/task.ts'
-import { fromHex } from '../util/hex.ts'
 
 /** Results at which a batch closes. */
 export const BATCH_SIZE = 64
@@ -105,7 +104,7 @@ export function redrawProblem(
 
 function numbersOf(jobSeed: string, jobId: string, results: readonly BatchResult[]): readonly number[] {
   return results.map(([chunk, epoch, commitment]) =>
-    drawnNumber(auditSecretOf(jobSeed, { jobId, chunk, epoch }), fromHex(commitment))
+    drawnNumber(auditSecretOf(jobSeed, { jobId, chunk, epoch }), Uint8Array.fromHex(commitment))
   )
 }
 

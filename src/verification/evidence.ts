@@ -5,7 +5,6 @@ import { closed, Count, PeerId, Sha256 } from '../model/files.ts'
 import type { Signer } from '../model/services.ts'
 import { JOB_ID_PATTERN } from '../model/task.ts'
 import type { Attested as WireAttested, Evidence as WireEvidence } from '../protocol/control.ts'
-import { fromHex, hex } from '../util/hex.ts'
 import { type Attestation, attestationIsValid } from './commitment.ts'
 import { pick } from '../util/pick.ts'
 
@@ -113,11 +112,11 @@ function invalidEvidence(why: string): NightshiftError {
 export function evidenceToWire(evidence: Evidence): WireEvidence {
   return {
     ...pick(evidence, ['jobId', 'chunk', 'coordinator']),
-    inputHash: fromHex(evidence.inputHash),
-    appHash: fromHex(evidence.appHash),
+    inputHash: Uint8Array.fromHex(evidence.inputHash),
+    appHash: Uint8Array.fromHex(evidence.appHash),
     imageDigest: evidence.imageDigest ?? '',
-    paramsHash: fromHex(evidence.paramsHash),
-    specHash: fromHex(evidence.specHash),
+    paramsHash: Uint8Array.fromHex(evidence.paramsHash),
+    specHash: Uint8Array.fromHex(evidence.specHash),
     accused: sideToWire(evidence.accused),
     witness: sideToWire(evidence.witness)
   }
@@ -132,19 +131,25 @@ export function evidenceFromWire(wire: WireEvidence): Evidence | undefined {
     chunk,
     coordinator,
     ...(imageDigest === '' ? {} : { imageDigest }),
-    inputHash: hex(wire.inputHash),
-    appHash: hex(wire.appHash),
-    paramsHash: hex(wire.paramsHash),
-    specHash: hex(wire.specHash),
+    inputHash: wire.inputHash.toHex(),
+    appHash: wire.appHash.toHex(),
+    paramsHash: wire.paramsHash.toHex(),
+    specHash: wire.specHash.toHex(),
     accused: sideFromWire(accused),
     witness: sideFromWire(witness)
   }
 }
 
 function sideToWire({ worker, epoch, resultHash, exitCode, signature }: Attested): WireAttested {
-  return { worker, epoch, resultHash: fromHex(resultHash), exitCode, signature: fromHex(signature) }
+  return {
+    worker,
+    epoch,
+    resultHash: Uint8Array.fromHex(resultHash),
+    exitCode,
+    signature: Uint8Array.fromHex(signature)
+  }
 }
 
 function sideFromWire({ worker, epoch, resultHash, exitCode, signature }: WireAttested): Attested {
-  return { worker, epoch, resultHash: hex(resultHash), exitCode, signature: hex(signature) }
+  return { worker, epoch, resultHash: resultHash.toHex(), exitCode, signature: signature.toHex() }
 }

@@ -3,7 +3,6 @@ import { type Reason, reason } from '../model/reasons.ts'
 import type { BlobRef } from '../model/services.ts'
 import { refFromWire, refToWire } from '../protocol/codec.ts'
 import type { CheckpointAck, CheckpointTerms } from '../protocol/control.ts'
-import { hex } from '../util/hex.ts'
 import { deleteStoredCheckpoint, removeAttempt, returnLease } from './attempt-lifecycle.ts'
 import {
   CHECKPOINTED_TASKS,
@@ -94,16 +93,16 @@ export function announceCheckpoints(turn: WorkerTurn, coordinator: string): void
 }
 
 export function isCheckpointFor({ attempts }: WorkerState, coordinator: string, sha256: BlobRef['sha256']): boolean {
-  return [...attempts.unfinished.values()].some(
-    attempt => attempt.coordinator === coordinator && awaitingHandover(attempt)?.content.sha256 === sha256
-  )
+  return attempts.unfinished
+    .values()
+    .some(attempt => attempt.coordinator === coordinator && awaitingHandover(attempt)?.content.sha256 === sha256)
 }
 
 export function onCheckpointAck(turn: WorkerTurn, coordinator: string, { attempt: id, sha256 }: CheckpointAck): void {
   if (id === undefined) return
   const key = localKey(coordinator, id)
   const attempt = turn.state.attempts.unfinished.get(key)
-  if (attempt?.checkpoint?.content.sha256 !== hex(sha256)) return
+  if (attempt?.checkpoint?.content.sha256 !== sha256.toHex()) return
   turn.state.attempts.set(key, { ...attempt, isHandedOver: true })
   reviewParked(turn)
 }
@@ -177,9 +176,11 @@ export function forgetOldCheckpoints(turn: WorkerTurn): void {
 
 /** True while a stopping worker's tasks are saving their checkpoints, or a connected coordinator is fetching them. */
 export function owesCheckpoints({ attempts, coordinators }: WorkerState): boolean {
-  return [...attempts.unfinished.values()].some(attempt =>
-    attempt.state === 'RUNNING'
-      ? attempt.checkpoints !== undefined
-      : awaitingHandover(attempt) !== undefined && coordinators.has(attempt.coordinator)
-  )
+  return attempts.unfinished
+    .values()
+    .some(attempt =>
+      attempt.state === 'RUNNING'
+        ? attempt.checkpoints !== undefined
+        : awaitingHandover(attempt) !== undefined && coordinators.has(attempt.coordinator)
+    )
 }

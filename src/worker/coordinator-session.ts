@@ -8,7 +8,6 @@ import { type Reason, reason } from '../model/reasons.ts'
 import type { AttemptId } from '../model/task.ts'
 import type { Paused, ResumeReply } from '../protocol/control.ts'
 import { BoundedMap } from '../util/bounded-map.ts'
-import { hex } from '../util/hex.ts'
 import { isFinished, type WorkerAttempt } from './attempts.ts'
 import { MAX_BIDS_PER_COORDINATOR, OFFER_TTL_MS, sendOffer } from './bidding.ts'
 import { saveRecord } from './billing/coordinator-records.ts'
@@ -132,13 +131,13 @@ export function onResumeReply(turn: WorkerTurn, view: CoordinatorView, reply: Re
 }
 
 function hasResultsOf({ attempts }: WorkerState, peer: string): boolean {
-  return [...attempts.values()].some(attempt => attempt.coordinator === peer && isFinished(attempt))
+  return attempts.values().some(attempt => attempt.coordinator === peer && isFinished(attempt))
 }
 
 function isSameIncarnation(state: WorkerState, peer: string, { claim }: ResumeReply): boolean {
   const { agreedStart } = recordOf(state, peer)
   return (
-    claim !== undefined && agreedStart?.incarnation === claim.incarnation && agreedStart.bootId === hex(claim.bootId)
+    claim !== undefined && agreedStart?.incarnation === claim.incarnation && agreedStart.bootId === claim.bootId.toHex()
   )
 }
 
@@ -156,7 +155,7 @@ function agreeOnIncarnation(turn: WorkerTurn, peer: string, reply: ResumeReply):
   const stale = takeoverProblem(agreedStart, start)
   if (stale !== undefined) return stale
   const { seq, hash, cumulative } = channel
-  const isOtherReceipt = reply.receiptSeq === seq && seq > 0 && hex(reply.receiptHash) !== hash
+  const isOtherReceipt = reply.receiptSeq === seq && seq > 0 && reply.receiptHash.toHex() !== hash
   if (reply.receiptSeq < seq || isOtherReceipt) {
     return reason(
       'COORDINATOR_BEHIND',

@@ -8,7 +8,6 @@ import type { ReceivedFrame, Transport } from '../protocol/transport.ts'
 import type { ContentLocks } from '../storage/content-locks.ts'
 import type { ContentProvenance } from '../storage/content-provenance.ts'
 import { abortable } from '../util/deadline.ts'
-import { hex } from '../util/hex.ts'
 import { RateLimitedLog } from '../util/rate-limited-log.ts'
 import type { Logger } from '../util/logger.ts'
 import type { LeasedTask } from './attempts.ts'
@@ -67,7 +66,7 @@ export class WorkerEffectRunner {
     if (total === 0 || total > LIMITS.inlineBytes || files.length > LIMITS.inlineFiles) return
     for (const { content } of files) {
       if (content === undefined || content.size === 0) continue
-      const sha256 = hex(content.sha256)
+      const sha256 = content.sha256.toHex()
       const data = await this.#services.blobs.content(sha256).catch(() => undefined)
       if (data instanceof Uint8Array) content.inline = Uint8Array.from(data)
     }
@@ -235,7 +234,7 @@ export class LeaseInbox {
 
   async #store(peer: string, message: Message, { sha256, inline }: Ref): Promise<void> {
     const { blobs, locks, given, post } = this.#init
-    const expect = hex(sha256)
+    const expect = sha256.toHex()
     this.#storing++
     try {
       // wait out a running deletion, which would swallow this lease's own later deletion and leak the blob

@@ -9,7 +9,6 @@ import type { AttemptId, TaskSpec } from '../model/task.ts'
 import { MIB } from '../model/units.ts'
 import { refFromWire } from '../protocol/codec.ts'
 import type { Lease } from '../protocol/control.ts'
-import { hex } from '../util/hex.ts'
 import { returnLease } from './attempt-lifecycle.ts'
 import { type AnnouncedRequirements, type LeasedTask, localKey, type StartedAttempt } from './attempts.ts'
 import { bidProblem, MAX_QUEUED_PER_SLOT } from './bidding.ts'
@@ -49,8 +48,8 @@ export function onLease(turn: WorkerTurn, peer: string, lease: Lease): void {
       spec,
       input,
       leasedAtMs: turn.now,
-      chunkSeed: hex(lease.chunkSeed),
-      lotHash: hex(lease.lotHash),
+      chunkSeed: lease.chunkSeed.toHex(),
+      lotHash: lease.lotHash.toHex(),
       price: lease.price,
       ...(lease.mostMs === undefined ? {} : { mostMs: lease.mostMs }),
       ...(member === undefined ? {} : { member }),

@@ -13,7 +13,6 @@ import type {
   Attempt as WireAttempt,
   Evidence as WireEvidence
 } from '../protocol/control.ts'
-import { fromHex } from '../util/hex.ts'
 import { merkleRoot } from '../util/merkle-tree.ts'
 import { commitment, signAttestation } from '../verification/commitment.ts'
 import { checkEvidence, type Evidence, evidenceFromWire } from '../verification/evidence.ts'
@@ -202,7 +201,7 @@ export function sendCommit(turn: WorkerTurn, attempt: FinishedAttempt): void {
 }
 
 function commitmentOf(self: string, { id, outcome }: FinishedAttempt): Uint8Array {
-  return commitment(id, self, fromHex(outcome.value), fromHex(outcome.nonce))
+  return commitment(id, self, Uint8Array.fromHex(outcome.value), Uint8Array.fromHex(outcome.nonce))
 }
 
 /** Each reveal costs a signature. An honest coordinator stops retrying before this limit. */
@@ -257,13 +256,13 @@ function shown({ id, outcome }: FinishedAttempt, attestation: string): Reveal {
   const { value, nonce, files, fileList, usage } = outcome
   return {
     attempt: id,
-    resultHash: fromHex(value),
-    nonce: fromHex(nonce),
+    resultHash: Uint8Array.fromHex(value),
+    nonce: Uint8Array.fromHex(nonce),
     exitCode: 0,
     files: fileList === undefined ? files.map(file => ({ path: file.path, content: refToWire(file) })) : [],
     ...(fileList === undefined ? {} : { fileList: refToWire(fileList) }),
     usage: usageToWire(usage),
-    attestation: fromHex(attestation)
+    attestation: Uint8Array.fromHex(attestation)
   }
 }
 

@@ -24,7 +24,6 @@ import type { Message } from '../protocol/control.ts'
 import type { Transport } from '../protocol/transport.ts'
 import type { ContentLocks } from '../storage/content-locks.ts'
 import type { ContentProvenance } from '../storage/content-provenance.ts'
-import { hex } from '../util/hex.ts'
 import type { Logger } from '../util/logger.ts'
 import { type ContentWait, isBrief, isLongList, type LeasedTask } from './attempts.ts'
 import { TaskLogBuffer } from './task-log-buffer.ts'
@@ -398,7 +397,7 @@ export class TaskRunner {
       files,
       ran,
       usage: Object.assign({}, usage, { outputBytes: totalSize(files) }),
-      nonce: hex(random.bytes(32))
+      nonce: random.bytes(32).toHex()
     }
   }
 

@@ -1,7 +1,6 @@
 import { OFFLINE_HOLD_MS } from '../model/checkpoint.ts'
 import { reason } from '../model/reasons.ts'
 import type { Message } from '../protocol/control.ts'
-import { hex } from '../util/hex.ts'
 import { forgetUnneededContent, removeAttempt } from './attempt-lifecycle.ts'
 import { isFinished, localKey } from './attempts.ts'
 import { onExclusion, onRoundResult } from './auction-history.ts'
@@ -161,7 +160,7 @@ function onMessage(turn: WorkerTurn, peer: string, message: Message): void {
 /** Releases a declined lease's inline input, which has already been stored. */
 function releaseDeclinedInput(turn: WorkerTurn, peer: string, { lease }: Message): void {
   if (lease?.input === undefined || lease.input.inline.length === 0) return
-  const sha256 = hex(lease.input.sha256)
+  const sha256 = lease.input.sha256.toHex()
   if (turn.state.attempts.isReferenced(sha256, lease.input.size)) return
   turn.forget([sha256])
   // storing and deleting it costs as much as a lease that never runs

@@ -1,6 +1,6 @@
 import { readFile, rm } from 'node:fs/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { JobView } from '../../src/model/job.ts'
+import type { JobView } from '../../src/model/job-view.ts'
 import { MIB } from '../../src/model/units.ts'
 import { BucketRig, type ENDPOINTS } from '../buckets/rig.ts'
 import buildWhenChanged from '../support/build.ts'

@@ -1,5 +1,5 @@
 import { mkdir, writeFile } from 'node:fs/promises'
-import type { JobView } from '../../src/model/job.ts'
+import type { JobView } from '../../src/model/job-view.ts'
 import buildWhenChanged from '../support/build.ts'
 import { UserMachines } from '../support/user-machines.ts'
 

@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFailed } from 'vitest'
-import type { JobView } from '../../src/model/job.ts'
+import type { JobView } from '../../src/model/job-view.ts'
 import { MIB } from '../../src/model/units.ts'
 import { BucketRig, canRun, type Hashes, objectName, runsOf } from './rig.ts'
 import { isProbe, type SeenRequest } from './s3-proxy.ts'

@@ -1,6 +1,6 @@
 import { writeFile } from 'node:fs/promises'
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFailed } from 'vitest'
-import type { JobView } from '../../src/model/job.ts'
+import type { JobView } from '../../src/model/job-view.ts'
 import { MIB } from '../../src/model/units.ts'
 import { BucketRig, canRun, type ENDPOINTS, type Hashes } from './rig.ts'
 import { isProbe, refuseUnsignedHeaders, type SeenRequest } from './s3-proxy.ts'

@@ -1,6 +1,6 @@
 import { spawnSync } from 'node:child_process'
 import { expect, it } from 'vitest'
-import { secretsOf, secretUsedIn, withPlaceholders } from '../../src/commands/shared/secrets.ts'
+import { secretVariablesOf, secretUsedIn, withPlaceholders } from '../../src/commands/shared/secrets.ts'
 
 it('tells secrets from other variables', () => {
   const secrets = {
@@ -11,7 +11,7 @@ it('tells secrets from other variables', () => {
     ...{ PWD: '/', OLDPWD: '/', PATH: '/', KEYBOARD: 'us', MAX_TOKENS: '9', TOKENIZERS_PARALLELISM: 'false' },
     ...{ SSH_AUTH_SOCK: '/a', TOKEN_FILE: '/a', EMPTY_TOKEN: '', SERVER: 'https://me@example.org:8000/a@b' }
   }
-  expect(secretsOf({ env: { ...secrets, ...others } })).toEqual(secrets)
+  expect(secretVariablesOf({ env: { ...secrets, ...others } })).toEqual(secrets)
 })
 
 it.each([

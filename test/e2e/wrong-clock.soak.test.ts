@@ -1,7 +1,7 @@
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import type { JobView } from '../../src/model/job.ts'
+import type { JobView } from '../../src/model/job-view.ts'
 import type { WorkerStatus } from '../../src/worker/reports.ts'
 import { nodesOfEachTest } from '../support/nodes-of-test.ts'
 import { Api } from '../support/nodes.ts'

@@ -12,7 +12,6 @@ import { holdIdOf } from '../../src/ledger/accounts.ts'
 import { channelId, NO_RECEIPT_HASH, signAck, signReceipt } from '../../src/ledger/payment-receipt.ts'
 import { NightshiftError } from '../../src/model/errors.ts'
 import { readJoinCode, writeJoinCode } from '../../src/network/join-code.ts'
-import { hex } from '../../src/util/hex.ts'
 import { MerkleTree } from '../../src/util/merkle-tree.ts'
 import { ReceiptCheck } from '../../src/verification/check-receipt.ts'
 import { signAttestation } from '../../src/verification/commitment.ts'
@@ -160,7 +159,7 @@ export function workerReceipts(): Target {
       const line = sealLine(dice.chance(0.5) ? { coordinator: 'c', ...(mutateJson(dice, payment) as object) } : payment)
       const tree = new MerkleTree()
       tree.add(line.leaf)
-      const statement = { worker: 'w', at: 1, coordinators, receipts: 1, works: 1, root: hex(tree.root()) }
+      const statement = { worker: 'w', at: 1, coordinators, receipts: 1, works: 1, root: tree.root().toHex() }
       const said = dice.chance(0.5) ? mutateText(dice, statement) : JSON.stringify(statement)
       const check = new ReceiptCheck({ signer, recipe: () => [] })
       const text = `${sealHead('worker', said, '{}', signer)}${line.text}\n${SEAL_END}`

@@ -1,7 +1,7 @@
 import { chmod } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
-import type { JobView } from '../../src/model/job.ts'
+import type { JobView } from '../../src/model/job-view.ts'
 import { StandInGpus } from '../support/gpus.ts'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
 import { ended } from '../support/nodes.ts'

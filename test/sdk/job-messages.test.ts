@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { pausedReason } from '../../src/model/job-history.ts'
 import { defaultJobName, programInJobName } from '../../src/model/job-name.ts'
-import type { JobView } from '../../src/model/job.ts'
+import type { JobView } from '../../src/model/job-view.ts'
 import { WarningFilter } from '../../src/sdk/client/warning-filter.ts'
 import { placementError } from '../../src/sdk/jobs/job-errors.ts'
 

@@ -5,7 +5,7 @@ import { archiveOf, busyboxLayer, makeImage } from '../containers/support/image.
 import { until } from './command.ts'
 import { APP_DIR } from '../../src/runtime/task-layout.ts'
 import type { CoordinatorAccount } from '../../src/worker/reports.ts'
-import type { JobView } from '../../src/model/job.ts'
+import type { JobView } from '../../src/model/job-view.ts'
 import type { MachineView } from '../../src/coordinator/reports/views.ts'
 import { UserMachines } from './user-machines.ts'
 

@@ -1,7 +1,7 @@
 import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import type { JobView } from '../../src/model/job.ts'
+import type { JobView } from '../../src/model/job-view.ts'
 import type { WorkerStatus } from '../../src/worker/reports.ts'
 import { UserMachines } from '../support/user-machines.ts'
 import { builtRelease, exec, LAST_RELEASE } from './releases.ts'

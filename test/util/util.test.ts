@@ -27,6 +27,13 @@ describe('a bounded map', () => {
       ['c', 4]
     ])
   })
+
+  it('also evicts when a default is inserted', () => {
+    const map = new BoundedMap<string, number>(2)
+    for (const key of ['a', 'b', 'a']) map.getOrInsert(key, map.size)
+    map.getOrInsertComputed('c', () => 7)
+    expect(Object.fromEntries(map)).toEqual({ a: 0, c: 7 })
+  })
 })
 
 it('creates the parents of a work directory as private', async () => {

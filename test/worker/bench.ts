@@ -3,7 +3,6 @@ import { incarnationToWire } from '../../src/ledger/payment-receipt.ts'
 import { UNITS_PER_BYC } from '../../src/model/bytechip.ts'
 import type { FileRef } from '../../src/model/files.ts'
 import type { Announce, Message } from '../../src/protocol/control.ts'
-import { fromHex } from '../../src/util/hex.ts'
 import { merkleRoot } from '../../src/util/merkle-tree.ts'
 import { coordinatorAccounts } from '../../src/worker/reports.ts'
 import { initialWorkerState, type WorkerEvent, type WorkerState, WorkerTurn } from '../../src/worker/state.ts'
@@ -69,7 +68,7 @@ export class Bench {
         drop: [],
         claim: incarnationToWire(signIncarnation(1, '0'.repeat(32), namedSigner(this.peer))),
         receiptSeq,
-        receiptHash: fromHex(receiptHash)
+        receiptHash: Uint8Array.fromHex(receiptHash)
       }
     })
     this.say({ announce: announceOf(JOB) })

@@ -59,8 +59,7 @@ export class PageFiles {
   }
 
   async get(path: string): Promise<PageFile> {
-    const file = this.#loaded.get(path) ?? this.#load(path)
-    this.#loaded.set(path, file)
+    const file = this.#loaded.getOrInsertComputed(path, () => this.#load(path))
     file.catch(() => this.#loaded.delete(path))
     return await file
   }

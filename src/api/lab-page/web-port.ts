@@ -51,8 +51,7 @@ export class WebPort implements WebHandler {
     const isProxy = this.#isProxy(ip)
     if (!isProxy && !this.#limits.admitConnection(socket, hostOfIp(ip))) return false
     const route = isProxy && protocol === 'http' ? 'proxy' : protocol
-    const building = this.#servers.get(route) ?? this.#build(service, route, peers)
-    this.#servers.set(route, building)
+    const building = this.#servers.getOrInsertComputed(route, () => this.#build(service, route, peers))
     building.then(
       ({ server }) => {
         if (socket.destroyed || !this.isOpen()) return void socket.destroy()

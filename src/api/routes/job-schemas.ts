@@ -2,7 +2,9 @@ import { type Static, type TOptional, type TSchema, Type } from '@sinclair/typeb
 import { kindOf } from '../../model/address.ts'
 import { DataLocationSchema, ParamsSchema } from '../../model/block.ts'
 import { FileRefSchema } from '../../model/files.ts'
-import { ABORT_AFTER, JobName, Predecessors, SubmissionSchema, type JobView } from '../../model/job.ts'
+import { ABORT_AFTER, JobName, Predecessors, SubmissionSchema } from '../../model/job.ts'
+import type { JobView } from '../../model/job-view.ts'
+import { JobViewSchema } from '../../model/job-view.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { JOB_ID_PATTERN } from '../../model/task.ts'
 import type { Order, OrderChange, OrderedJob } from '../../service/stored-order.ts'
@@ -79,7 +81,7 @@ export const JobSchema = Type.Object(
     numChunks: Type.Integer(),
     numUnitsEstimation: Type.String(),
     errorMessage: Type.String(),
-    run: Type.Union([Type.Object({}, { additionalProperties: true }), Type.Null()], {
+    run: Type.Union([JobViewSchema, Type.Null()], {
       description: 'how the job runs: chunks, cost, rate, checks, and why it waits; null before it runs'
     })
   },
@@ -137,7 +139,7 @@ export function publishedJob({ order, job, entered = {} }: OrderedJob, uploadUrl
     numChunks: job?.chunks.total ?? 0,
     numUnitsEstimation: String(job?.chunks.total ?? 0),
     errorMessage: errorOf(job),
-    run: (job as object | undefined) ?? null
+    run: job ?? null
   }
 }
 

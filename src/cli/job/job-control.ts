@@ -1,6 +1,6 @@
 import { JobDirectory } from '../../commands/client/jobs/job-directory.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import type { JobView } from '../../model/job.ts'
+import type { JobView } from '../../model/job-view.ts'
 import { counted } from '../../model/labels.ts'
 import { jobEnded } from '../../model/states.ts'
 import { findCoordinator } from '../../sdk/client/connect.ts'

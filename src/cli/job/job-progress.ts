@@ -1,4 +1,4 @@
-import type { JobView } from '../../model/job.ts'
+import type { JobView } from '../../model/job-view.ts'
 import type { Reason } from '../../model/reasons.ts'
 import { amountText, LiveText, ProgressThrottle, progressBar } from '../progress.ts'
 import { colours, completeHints, escapeControls, say } from '../output.ts'

@@ -4,7 +4,7 @@ import { counted } from '../../model/labels.ts'
 import { type CommandOptions, printResult } from '../output.ts'
 import { JobDirectory } from '../../commands/client/jobs/job-directory.ts'
 import type { Nightshift } from '../../sdk/client/nightshift.ts'
-import type { JobView } from '../../model/job.ts'
+import type { JobView } from '../../model/job-view.ts'
 import { jobEnded } from '../../model/states.ts'
 
 /** `nightshift job remove`: removes the given jobs, or all finished jobs that match the filters. */

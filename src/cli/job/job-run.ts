@@ -1,5 +1,5 @@
 import { errorView, NightshiftError } from '../../model/errors.ts'
-import type { JobView } from '../../model/job.ts'
+import type { JobView } from '../../model/job-view.ts'
 import { locationOf } from '../../model/address.ts'
 import { noteCoordinatorOffline } from '../connection.ts'
 import { WaitController } from '../wait-controller.ts'
@@ -43,7 +43,7 @@ export async function runJob(command: RunCommand): Promise<number> {
 /** Like `runJob`, but returns the outcome, for commands that run a job as a step. */
 export async function runToEnd(command: RunCommand): Promise<JobEnd> {
   const submitted: Submitted = {}
-  const leaving = new WaitController(command.timeout)
+  using leaving = new WaitController(command.timeout)
   try {
     return { exitCode: await runOnTarget(command, leaving, submitted), job: submitted.waiting?.job }
   } catch (caught) {
@@ -59,8 +59,6 @@ export async function runToEnd(command: RunCommand): Promise<JobEnd> {
         error: errorView(error)
       })
     return { exitCode: isAborted ? leaving.exitCode : exitCode, job: waiting?.job, error }
-  } finally {
-    leaving.close()
   }
 }
 

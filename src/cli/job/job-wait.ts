@@ -1,5 +1,5 @@
 import { findCoordinator } from '../../sdk/client/connect.ts'
-import type { JobView } from '../../model/job.ts'
+import type { JobView } from '../../model/job-view.ts'
 import { counted } from '../../model/labels.ts'
 import { coordinatorOfflineText } from '../connection.ts'
 import { EXIT, type OutCommand, print, printJson, say } from '../output.ts'
@@ -47,16 +47,12 @@ export async function waitForJob(
   command: WaitCommand,
   attach?: (waiting: AwaitedJob) => AwaitedJob['attached']
 ): Promise<number> {
-  const leaving = new WaitController(command.timeout)
-  try {
-    const client = await findCoordinator(command.data)
-    const job = await client.jobs.get(id)
-    if (command.out !== undefined) await requireFreeDirectory(command.out, job.id, command)
-    const waiting = { job, connect: client.reconnect, command, leaving, isLocal: false }
-    return await waitForResult({ ...waiting, attached: attach?.(waiting) })
-  } finally {
-    leaving.close()
-  }
+  using leaving = new WaitController(command.timeout)
+  const client = await findCoordinator(command.data)
+  const job = await client.jobs.get(id)
+  if (command.out !== undefined) await requireFreeDirectory(command.out, job.id, command)
+  const waiting = { job, connect: client.reconnect, command, leaving, isLocal: false }
+  return await waitForResult({ ...waiting, attached: attach?.(waiting) })
 }
 
 /** Waits until the job has ended and fetches its result. Only a job with a result gives exit code 0. */

@@ -1,5 +1,5 @@
 import { asNightshiftError } from '../../model/errors.ts'
-import type { JobView } from '../../model/job.ts'
+import type { JobView } from '../../model/job-view.ts'
 import { findCoordinator } from '../../sdk/client/connect.ts'
 import type { JobDirectory } from '../../commands/client/jobs/job-directory.ts'
 import { EXIT } from '../output.ts'

@@ -21,7 +21,7 @@ export async function detach(
   env: NodeJS.ProcessEnv,
   save: (signal: AbortSignal) => Promise<void>
 ): Promise<number> {
-  const leaving = new WaitController(undefined, true)
+  using leaving = new WaitController(undefined, true)
   try {
     await start(job, record, env, async () => await save(leaving.signal))
     const exitCode = await awaitAcceptance(job, leaving.signal)
@@ -34,8 +34,6 @@ export async function detach(
     if (job.has('record.json')) await stopMapProcess(job)
     say(leaving.cause)
     return leaving.exitCode
-  } finally {
-    leaving.close()
   }
 }
 

@@ -174,7 +174,7 @@ function sinceText({ since, connected, banned, dismissed }: MachineView): string
   return `${banned || dismissed ? `, ${connected ? 'connected' : 'offline'}` : ''} since ${formatTime(since)}`
 }
 
-function restrictionLines({ peer, restrictions = [] }: MachineView): readonly string[] {
+function restrictionLines({ peer, restrictions }: MachineView): readonly string[] {
   if (restrictions.length === 0) return []
   return [...restrictions.map(one => `  ${describeRestriction(one)}`), `  to lift that: nightshift node pardon ${peer}`]
 }

@@ -1,5 +1,5 @@
 import { NightshiftError } from '../../model/errors.ts'
-import type { JobView } from '../../model/job.ts'
+import type { JobView } from '../../model/job-view.ts'
 import { jobEnded } from '../../model/states.ts'
 import { deadline } from '../../util/deadline.ts'
 import { throwAwayDirectory } from '../throw-away.ts'

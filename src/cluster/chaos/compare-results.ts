@@ -1,7 +1,7 @@
 import type { Nightshift } from '../../sdk/client/nightshift.ts'
 import { followJob } from '../../sdk/client/follow.ts'
 import type { AttemptView } from '../../coordinator/access/chunks.ts'
-import type { JobView } from '../../model/job.ts'
+import type { JobView } from '../../model/job-view.ts'
 
 /** A job as a client submits it. */
 export type Request = Readonly<Record<string, unknown>> & { readonly config: Readonly<Record<string, unknown>> }

@@ -12,13 +12,13 @@ export interface Content extends CommandOutput {
   readonly movable?: string | undefined
 }
 
-export interface Attributes extends FileIdentity {
+export interface ChangeAttributes extends FileIdentity {
   readonly mode?: number | undefined
   readonly modifiedMs?: number | undefined
 }
 
 /** One step of a change set; `path` is absolute or relative to the working directory. */
-export type Change = { readonly path: string } & Attributes &
+export type Change = { readonly path: string } & ChangeAttributes &
   (
     | { readonly kind: 'file'; readonly content: Content; readonly isExecutable?: boolean }
     | { readonly kind: 'append'; readonly content: Content; readonly baseSize: number }

@@ -307,7 +307,7 @@ export class Journal {
 
   /** Whether another run is using the journal. */
   get isShared(): boolean {
-    return [...this.#runs.values()].some(({ isActive }) => isActive)
+    return this.#runs.values().some(({ isActive }) => isActive)
   }
 
   begin(inPlace: boolean): void {

@@ -204,9 +204,8 @@ export class Resumption<C extends FilledCommand> {
   }
 
   #rerun([what, path]: Reason): ResumeVerdict {
-    const paths = this.#reruns.get(what) ?? []
+    const paths = this.#reruns.getOrInsert(what, [])
     paths.push(path)
-    this.#reruns.set(what, paths)
     return 'run'
   }
 
@@ -274,9 +273,9 @@ export class Resumption<C extends FilledCommand> {
   }
 
   #changedVariable(task: PlannedTask<C>, entry: CommandRecord): Reason | undefined {
-    if (entry.run.variables === undefined) return undefined
-    const variables = this.#variables.get(entry.run) ?? new ChangedVariables(this.#list, entry.run.variables)
-    this.#variables.set(entry.run, variables)
+    const recorded = entry.run.variables
+    if (recorded === undefined) return undefined
+    const variables = this.#variables.getOrInsertComputed(entry.run, () => new ChangedVariables(this.#list, recorded))
     const changed = variables.usedBy(task)
     if (changed === undefined) return undefined
     const canTakeOut = ({ path, kind }: Effect): boolean => kind === 'appended' && this.#journal.appended.has(path)

@@ -5,7 +5,7 @@ import { CommandJobSpecSchema, CommandSchema } from '../../model/command.ts'
 import { asNightshiftError } from '../../model/errors.ts'
 import type { JobClient } from '../../sdk/client/jobs-api.ts'
 import { logVariables } from '../shared/log-files.ts'
-import { secretsOf } from '../shared/secrets.ts'
+import { secretVariablesOf } from '../shared/secrets.ts'
 import { planCommands } from './run.ts'
 import type { CommandOutcome, FilledCommand } from './types.ts'
 
@@ -61,7 +61,7 @@ export class StepRunner {
   }
 
   get isIdle(): boolean {
-    return [...this.#open.values()].every(({ unfinished }) => unfinished.size === 0)
+    return this.#open.values().every(({ unfinished }) => unfinished.size === 0)
   }
 
   submit(step: Step): void {
@@ -111,7 +111,7 @@ export class StepRunner {
       more: job.input,
       isChained: true,
       // The workflow has declared these, as with Snakemake's `envvars`.
-      envNames: Object.keys(secretsOf({ env })),
+      envNames: Object.keys(secretVariablesOf({ env })),
       cores,
       gpus,
       memoryGiB: memoryMiB === undefined ? undefined : memoryMiB / 1024,

@@ -129,8 +129,7 @@ export class TaskList<C extends FilledCommand = FilledCommand> {
     const known = this.#byTyped.get(typed)
     if (known !== undefined) return known
     const parent = dirname(typed)
-    const real = this.#realDirectories.get(parent) ?? realLocation(parent)
-    this.#realDirectories.set(parent, real)
+    const real = this.#realDirectories.getOrInsertComputed(parent, () => realLocation(parent))
     const path = real === parent ? typed : join(real, basename(typed))
     const { type, stamp } = inspect(path)
     // Commands that have yet to arrive will name it too.
@@ -152,8 +151,9 @@ export class TaskList<C extends FilledCommand = FilledCommand> {
     const commands = Math.max(this.#request.commands.length, this.tasks.length)
     const listing = `\0${depth}${base}`
     const tree = new RootedDir(base).walk(({ path }) => path.split('/').length <= depth)
-    const paths = this.#matches.get(listing) ?? take(tree, MAX_TRACKED_ENTRIES).map(({ path }) => path)
-    this.#matches.set(listing, paths)
+    const paths = this.#matches.getOrInsertComputed(listing, () =>
+      take(tree, MAX_TRACKED_ENTRIES).map(({ path }) => path)
+    )
     const isMatch = picomatch(rest || '*', { noextglob: true })
     const literal = /^[^*?[{]*/.exec(rest)?.[0] ?? ''
     const found = paths.filter(path => path.startsWith(literal) && isMatch(path)).map(path => join(base, path))

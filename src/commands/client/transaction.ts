@@ -12,7 +12,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { isHidden } from '../../model/paths.ts'
 import { replacementMode } from '../../fs/replace-file.ts'
 import { BackupNames } from './backup-names.ts'
-import type { Attributes, Author, Change, CommitContext } from './changes.ts'
+import type { Author, Change, ChangeAttributes, CommitContext } from './changes.ts'
 import type { DeferredWrite, Effect } from './journal.ts'
 import { FROM_OTHERS, type Notices } from './notices.ts'
 import { RenameSources } from './rename-sources.ts'
@@ -288,7 +288,7 @@ export class FileTransaction {
   }
 
   /** Updates attributes only. The file keeps its status as a result or a user's file. */
-  #touch(path: string, { mode, modifiedMs }: Attributes): void {
+  #touch(path: string, { mode, modifiedMs }: ChangeAttributes): void {
     const { writers } = this.#context
     const current = this.#current(path)
     if (current !== undefined && this.#isResult(path, current)) this.results.push(path)

@@ -119,7 +119,7 @@ export function hasMetOverlayLimit(
     const stats = isWithin(dirname(path), [...recorded, ...temporary]) ? tryStat(path) : undefined
     return stats !== undefined && (stats.uid !== process.getuid?.() || stats.gid !== process.getgid?.())
   }
-  return hasOwners && [...written.keys()].some(path => lineage(path).some(isForeign))
+  return hasOwners && written.keys().some(path => lineage(path).some(isForeign))
 }
 
 /** Remedies for errors that the sandbox may have caused. */

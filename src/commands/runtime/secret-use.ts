@@ -25,8 +25,7 @@ export class SecretUse {
    * @param own of the command, with the secrets that it names
    */
   constructor(env: Variables, own: Variables = {}) {
-    const withheld = withheldByJob.get(env) ?? withheldIn(env)
-    withheldByJob.set(env, withheld)
+    const withheld = withheldByJob.getOrInsertComputed(env, () => withheldIn(env))
     this.#names = withheld.filter(name => own[name] === undefined)
     for (const [name, value] of this.#names.length === 0 ? [] : Object.entries(env))
       if (name.startsWith('BASH_FUNC_')) this.inCode(Buffer.from(value))

@@ -1,4 +1,4 @@
-import type { Grant } from '../../protocol/commands.ts'
+import type { PermitAnswer } from '../../protocol/commands.ts'
 
 export interface LockRequest {
   readonly seq: number
@@ -23,16 +23,15 @@ export class LockTable<Request extends LockRequest> {
   readonly #locks = new Map<string, Lock<Request>>()
   /** the locks under which a command has changed files */
   readonly #used = new Set<string>()
-  readonly #onAnswer: (request: Request, grant: Grant) => void
+  readonly #onAnswer: (request: Request, grant: PermitAnswer) => void
 
-  constructor(onAnswer: (request: Request, grant: Grant) => void) {
+  constructor(onAnswer: (request: Request, grant: PermitAnswer) => void) {
     this.#onAnswer = onAnswer
   }
 
   /** Answers now or later. Returns false if waiting would be a deadlock. */
   acquire(path: string, request: Request): boolean {
-    const lock = this.#locks.get(path) ?? { holder: request.seq, isOccupied: false, waiting: [] }
-    this.#locks.set(path, lock)
+    const lock = this.#locks.getOrInsertComputed(path, () => ({ holder: request.seq, isOccupied: false, waiting: [] }))
     const mustWait = lock.holder !== request.seq && !(lock.isOccupied && request.claimed !== undefined)
     if (mustWait && this.#waitsFor(lock.holder, request.seq)) return false
     lock.waiting.push(request)

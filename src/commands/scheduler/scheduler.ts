@@ -339,7 +339,7 @@ export class CommandScheduler {
 
   /** No command runs, apart from those that wait for a copy, and the client has committed every result. */
   get #isQuiet(): boolean {
-    const isIdle = ({ assigned }: JobMachine): boolean => [...assigned.values()].every(({ isWaiting }) => isWaiting)
+    const isIdle = ({ assigned }: JobMachine): boolean => assigned.values().every(({ isWaiting }) => isWaiting)
     return this.#job.unacknowledged.size === 0 && this.machines.every(isIdle)
   }
 

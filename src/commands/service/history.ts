@@ -10,7 +10,8 @@ import { awaitedJobs, requireUnawaited } from '../../coordinator/predecessors.ts
 import type { MachineTask } from '../../coordinator/reports/machine-load.ts'
 import type { RunningOutput } from '../../model/command.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import type { JobError, JobView } from '../../model/job.ts'
+import type { JobError } from '../../model/job.ts'
+import type { JobView } from '../../model/job-view.ts'
 import { UNKNOWN_HASH } from '../../model/pending-hash.ts'
 import type { Reason } from '../../model/reasons.ts'
 import { chunkTaskId } from '../../model/task.ts'
@@ -267,8 +268,7 @@ export class CommandHistory {
     const costs = { executions: 0, first: 0, replicas: 0, retries: 0, own: 0, queueMs: 0, runMs: 0, verifyMs: 0 }
     const shares = new Map<string, { executions: number; results: number; runMs: number }>()
     for await (const attempt of this.#attempts(id)) {
-      const share = shares.get(attempt.worker) ?? { executions: 0, results: 0, runMs: 0 }
-      shares.set(attempt.worker, share)
+      const share = shares.getOrInsertComputed(attempt.worker, () => ({ executions: 0, results: 0, runMs: 0 }))
       costs[attempt.epoch === 1 ? 'first' : 'retries']++
       if (attempt.state === 'SETTLED') share.results++
       for (const sum of [costs, share]) {

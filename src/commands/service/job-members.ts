@@ -52,7 +52,7 @@ export class JobMembers {
   /** Resolves once none of them holds a command, or when the time is up. */
   async untilIdle(maxMs: number): Promise<void> {
     const timeout = deadline(maxMs)
-    while (!timeout.aborted && [...this.#byMachine.keys()].some(({ assigned }) => assigned.size > 0))
+    while (!timeout.aborted && this.#byMachine.keys().some(({ assigned }) => assigned.size > 0))
       await delay(IDLE_POLL_MS)
   }
 

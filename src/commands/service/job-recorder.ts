@@ -11,7 +11,7 @@ import {
   type CommandResult,
   type RunningOutput
 } from '../../model/command.ts'
-import type { JobView } from '../../model/job.ts'
+import type { JobView } from '../../model/job-view.ts'
 import { reason, type Reason } from '../../model/reasons.ts'
 import { chunkTaskId } from '../../model/task.ts'
 import { OWNER } from '../../service/users.ts'
@@ -155,8 +155,10 @@ export class JobRecorder {
       const task = this.running.find(({ chunk, attempt }) => chunk === output.seq && attempt === output.attempt)
       // The attempt may have ended since its worker answered.
       if (task === undefined || !this.#startTimes.has(keyOf(task))) continue
-      const logged = this.#logged.get(keyOf(task)) ?? { stdout: new LoggedStream(), stderr: new LoggedStream() }
-      this.#logged.set(keyOf(task), logged)
+      const logged = this.#logged.getOrInsertComputed(keyOf(task), () => ({
+        stdout: new LoggedStream(),
+        stderr: new LoggedStream()
+      }))
       const id = { jobId: this.record.id, chunk: task.chunk, epoch: task.attempt }
       for (const stream of STREAMS) this.#logs.add(id, task.worker, stream, logged[stream].add(output[stream]))
       // The latest output matters most, so only the job's limit applies, and not the attempt's.

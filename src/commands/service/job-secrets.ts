@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import type { CommandJobSpec } from '../../model/command.ts'
 import type { Variables } from '../../model/task.ts'
 import type { JobOrigin, OpenMessage, SchedulingMessage } from '../../protocol/commands.ts'
-import { secretsNamedBy, secretsOf, withPlaceholders } from '../shared/secrets.ts'
+import { secretsNamedBy, secretVariablesOf, withPlaceholders } from '../shared/secrets.ts'
 import type { JobMember } from './job-member.ts'
 
 /** Keeps a job's exported secrets from other machines. A worker's word that it is the caller's is not enough. */
@@ -16,7 +16,7 @@ export class JobSecrets {
   readonly #proof: string | undefined
 
   constructor(spec: CommandJobSpec, origin: JobOrigin) {
-    this.#secrets = secretsOf(spec)
+    this.#secrets = secretVariablesOf(spec)
     this.opening = { spec, origin }
     if (Object.keys(this.#secrets).length === 0) return
     const proofFile = join(origin.blobDir, 'proof.txt')

@@ -30,7 +30,7 @@ function isSecret(name: string, value: string): boolean {
 }
 
 /** The variables that stay on the caller's machine. `--env` and NIGHTSHIFT_ENV name those that do not. */
-export function secretsOf({ env, forwardEnv = [] }: Pick<CommandJobSpec, 'env' | 'forwardEnv'>): Variables {
+export function secretVariablesOf({ env, forwardEnv = [] }: Pick<CommandJobSpec, 'env' | 'forwardEnv'>): Variables {
   const named = new Set([...forwardEnv, ...(env['NIGHTSHIFT_ENV'] ?? '').split(',')])
   return Object.fromEntries(Object.entries(env).filter(([name, value]) => !named.has(name) && isSecret(name, value)))
 }

@@ -174,7 +174,7 @@ export class CommandQueue {
   }
 
   #laneOf(seq: number): Lane | undefined {
-    return [...this.#lanes.values()].find(({ task }) => task?.seq === seq)
+    return this.#lanes.values().find(({ task }) => task?.seq === seq)
   }
 
   #interrupt(seq: number): void {

@@ -1,11 +1,11 @@
 import { randomUUID } from 'node:crypto'
-import type { Grant, Intent } from '../../protocol/commands.ts'
+import type { PermitAnswer, Intent } from '../../protocol/commands.ts'
 import type { Permits } from '../runtime/observer/observation.ts'
 import type { JobLink } from './job-link.ts'
 
 interface Request {
   readonly intent: Intent
-  readonly resolve: (grant: Grant) => void
+  readonly resolve: (grant: PermitAnswer) => void
   isGranted: boolean
 }
 
@@ -23,13 +23,13 @@ export class RunPermits implements Permits {
   }
 
   get hasActedOutside(): boolean {
-    return [...this.#requests.values()].some(({ intent, isGranted }) => isGranted && intent.kind === 'outside')
+    return this.#requests.values().some(({ intent, isGranted }) => isGranted && intent.kind === 'outside')
   }
 
-  async ask(intent: Intent): Promise<Grant> {
+  async ask(intent: Intent): Promise<PermitAnswer> {
     if (this.#send === undefined) return {}
     const id = randomUUID()
-    const permit = new Promise<Grant>(resolve => this.#requests.set(id, { intent, resolve, isGranted: false }))
+    const permit = new Promise<PermitAnswer>(resolve => this.#requests.set(id, { intent, resolve, isGranted: false }))
     this.#request(id, intent)
     return await permit
   }
@@ -40,7 +40,7 @@ export class RunPermits implements Permits {
     this.#send?.({ type: 'unlocked', seq: this.#seq, path, hasChanges })
   }
 
-  grant(id: string, grant: Grant): void {
+  grant(id: string, grant: PermitAnswer): void {
     const request = this.#requests.get(id)
     if (request === undefined) return
     request.isGranted = true

@@ -13,6 +13,11 @@ import { CHUNK_KEYS } from '../tables.ts'
 /** Database size of a new chunk with its key. */
 const CHUNK_BYTES = 1024
 
+interface KnownChunk {
+  readonly index: number
+  readonly digest: string
+}
+
 /** Adds all of these chunks that the job lacks, or none. Calls for one job must not overlap. */
 export async function addNewChunks(
   io: CoordinatorIo,
@@ -23,17 +28,18 @@ export async function addNewChunks(
   const { record } = job
   const { released } = openStateOf(record)
   await io.flushed()
-  const fresh = new Map<string, { readonly index: number; readonly chunk: NewChunk; readonly sha256: string }>()
+  const fresh = new Map<string, KnownChunk & { readonly chunk: NewChunk; readonly sha256: string }>()
   const added: AddedChunk[] = []
   for (const chunk of chunks) {
     const { key } = chunk
     const sha256 = hashOf(chunk)
-    const twin = fresh.get(key)
-    const [index, digest] = twin === undefined ? ((await findKey(io, job, key)) ?? []) : [twin.index, keyDigestOf(twin)]
-    if (digest !== undefined && digest !== keyDigestOf({ sha256 }))
+    const digest = keyDigestOf({ sha256 })
+    const known = fresh.get(key) ?? (await findKey(io, job, key))
+    if (known !== undefined && known.digest !== digest)
       throw new NightshiftError('NS_E_CHUNK_CONFLICT', `the key ${JSON.stringify(key)} already names other data`)
-    added.push({ key, chunk: index ?? record.chunkCount + fresh.size, isNew: index === undefined })
-    if (index === undefined) fresh.set(key, { index: record.chunkCount + fresh.size, chunk, sha256 })
+    const index = known?.index ?? record.chunkCount + fresh.size
+    added.push({ key, chunk: index, isNew: known === undefined })
+    if (known === undefined) fresh.set(key, { index, digest, chunk, sha256 })
   }
   if (fresh.size === 0) return added
   requireSpaceFor(job, fresh.size)
@@ -66,12 +72,13 @@ function hashOf({ key, data, sha256 }: NewChunk): string {
 const sourceIndexes = new WeakMap<object, ReadonlyMap<string, number>>()
 
 /** Where the job's first input has one chunk for each file, their paths are keys too. */
-async function findKey(io: CoordinatorIo, job: Job, key: string): Promise<readonly [number, string] | undefined> {
+async function findKey(io: CoordinatorIo, job: Job, key: string): Promise<KnownChunk | undefined> {
   const { id, spec } = job.record
   const { source } = spec
   if (!sourceIndexes.has(source)) sourceIndexes.set(source, new Map(source.map(({ path }, index) => [path, index])))
   const index = isBuiltin(spec.partitioner, 'passthrough') ? sourceIndexes.get(source)?.get(key) : undefined
   const input = index === undefined ? undefined : (job.chunks[index]?.input ?? source[index])
-  if (index !== undefined && input !== undefined) return [index, keyDigestOf(input)]
-  return await CHUNK_KEYS.get(io.store, [id, key])
+  if (index !== undefined && input !== undefined) return { index, digest: keyDigestOf(input) }
+  const stored = await CHUNK_KEYS.get(io.store, [id, key])
+  return stored && { index: stored[0], digest: stored[1] }
 }

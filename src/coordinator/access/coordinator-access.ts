@@ -77,7 +77,7 @@ export class CoordinatorAccess {
       unreached: transport.unreached(),
       platforms: [...executors.keys()],
       /** apps outside containers run with the full privileges of the coordinator's user */
-      isUnisolated: [...executors.values()].some(({ isolation }) => isolation === 'process'),
+      isUnisolated: executors.values().some(({ isolation }) => isolation === 'process'),
       workers: [...state.workers.values()].filter(worker => worker.connected && worker.offer !== undefined).length,
       away: offlineMachines(state, clock.now()).slice(0, MAX_OFFLINE_LISTED),
       sharedAddress: this.sharedAddress(),

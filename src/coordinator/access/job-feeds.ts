@@ -1,6 +1,6 @@
 import type { ChunkResult } from '../../model/block.ts'
 import { asNightshiftError } from '../../model/errors.ts'
-import type { JobView } from '../../model/job.ts'
+import type { JobView } from '../../model/job-view.ts'
 import { inputPathOf } from '../../model/result-names.ts'
 import { jobEnded, jobFinal } from '../../model/states.ts'
 import { rest } from '../../util/time-slicing.ts'

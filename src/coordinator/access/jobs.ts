@@ -9,9 +9,9 @@ import {
   type Submission,
   type JobSettings,
   type JobSpec,
-  type JobSummary,
-  type JobView
+  type JobSummary
 } from '../../model/job.ts'
+import type { JobView } from '../../model/job-view.ts'
 import { predecessorGone, type Readiness } from '../../model/pipeline.ts'
 import { inputPathOf } from '../../model/result-names.ts'
 import type { BlobRef } from '../../model/services.ts'

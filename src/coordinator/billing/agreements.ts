@@ -58,7 +58,7 @@ function isUnrationed(turn: Turn, job: Job, hold: bigint, funds = fundsOf(turn, 
 
 /** Releases surplus holds if a worker is waiting for funds. Returns true if any were released. */
 export function reclaimFunds(turn: Turn, job: Job): boolean {
-  return [...job.live.awards.values()].some(award => !canAfford(turn, job, award)) && releaseUnused(turn, job)
+  return job.live.awards.values().some(award => !canAfford(turn, job, award)) && releaseUnused(turn, job)
 }
 
 interface Agreement {

@@ -94,7 +94,7 @@ export function advanceClaims(turn: Turn): void {
     if (record === undefined || hasExpired) remove(turn, claim)
   }
   if (state.checkedClaim !== undefined) return
-  state.checkedClaim = [...state.claims.values()].find(({ rules }) => rules !== undefined)
+  state.checkedClaim = state.claims.values().find(({ rules }) => rules !== undefined)
   if (state.checkedClaim !== undefined) turn.effect({ kind: 'check-claim', claim: state.checkedClaim })
 }
 

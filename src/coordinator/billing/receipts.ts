@@ -16,7 +16,6 @@ import {
 import { NightshiftError } from '../../model/errors.ts'
 import type { Store } from '../../model/services.ts'
 import type { ReceiptAck } from '../../protocol/control.ts'
-import { hex } from '../../util/hex.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import { ACKED_RECEIPTS, CHANNELS, type StoredReceipt, UNACKED_RECEIPTS, UNKNOWN_RECEIPTS } from '../tables.ts'
 import type { Turn } from '../turn.ts'
@@ -60,7 +59,7 @@ function issueAll(turn: Turn, worker: string): void {
 /** Handles a receipt acknowledgement. An invalid one is logged and ignored. */
 export function onReceiptAck(turn: Turn, worker: string, wire: ReceiptAck): void {
   const before = channelOf(turn.state, worker)
-  const ack = { seq: wire.seq, hash: hex(wire.hash), signature: hex(wire.signature) }
+  const ack = { seq: wire.seq, hash: wire.hash.toHex(), signature: wire.signature.toHex() }
   try {
     const channel = acknowledge(before, ack, turn.state.signer)
     if (channel === before || channel.acked === undefined) return

@@ -14,7 +14,6 @@ import { reason, type Reason } from '../../model/reasons.ts'
 import { jobFinal } from '../../model/states.ts'
 import { reasonFromWire } from '../../protocol/codec.ts'
 import type { Refusal, Resume, ResumeReply, Incarnation as WireIncarnation } from '../../protocol/control.ts'
-import { fromHex } from '../../util/hex.ts'
 import { recordExclusionReason } from '../scheduling/explanations.ts'
 import type { CoordinatorState } from '../state.ts'
 import { HAS_ADOPTED, INCARNATION, UNKNOWN_RECEIPTS } from '../tables.ts'
@@ -67,7 +66,7 @@ export function resumeStateFor(
   return {
     claim: incarnationToWire(ownIncarnation(state)),
     receiptSeq: seq,
-    receiptHash: seq === 0 ? new Uint8Array() : fromHex(hash)
+    receiptHash: seq === 0 ? new Uint8Array() : Uint8Array.fromHex(hash)
   }
 }
 

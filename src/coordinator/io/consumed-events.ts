@@ -22,7 +22,10 @@ export async function readConsumed(
   for await (const [position, entry] of FEED.from(store, record.id, from)) {
     const isOld = position < cursor - LIMITS.consumedResults
     const isTooLarge = (entries.at(-1)?.[1].bytes ?? releasedBytes) < releaseUpToBytes
-    if (position >= cursor || !(isOld || isTooLarge) || entries.push([position, entry]) === RELEASE_STEP) break
+    const isConsumed = position < cursor
+    if (!isConsumed || !(isOld || isTooLarge)) break
+    entries.push([position, entry])
+    if (entries.length === RELEASE_STEP) break
   }
   if (entries.length === 0 || (entries.length < RELEASE_STEP && releaseUpToBytes === releasedBytes)) return undefined
   const batches: ConsumedEvents['batches'][number][] = []

@@ -6,7 +6,6 @@ import type { ChunkStore } from '../../model/services.ts'
 import { jobFinal } from '../../model/states.ts'
 import { attemptKey } from '../../model/task.ts'
 import type { Message } from '../../protocol/control.ts'
-import { hex } from '../../util/hex.ts'
 import { RateLimitedLog } from '../../util/rate-limited-log.ts'
 import type { CoordinatorEffect } from '../effects.ts'
 import type { Job } from '../job-state.ts'
@@ -90,7 +89,7 @@ export class EffectRunner {
     if (lease !== undefined) storage.direct(state.jobs.get(lease.attempt?.jobId ?? ''))?.input.prepareLease(peer, lease)
     const input = lease?.input
     if (input === undefined || input.size > LIMITS.inlineBytes || input.size === 0) return
-    const content = await this.#io.blobs.content(hex(input.sha256)).catch(() => undefined)
+    const content = await this.#io.blobs.content(input.sha256.toHex()).catch(() => undefined)
     if (content instanceof Uint8Array) input.inline = Uint8Array.from(content)
   }
 
@@ -287,8 +286,7 @@ export class EffectRunner {
   ): void {
     const job = this.#io.state.jobs.get(jobId)
     if (job === undefined) return
-    const steps = this.#steps.get(jobId) ?? new AbortController()
-    this.#steps.set(jobId, steps)
+    const steps = this.#steps.getOrInsertComputed(jobId, () => new AbortController())
     const { signal } = steps
     this.#track(step(job, signal), error => {
       if (!signal.aborted) onError(asNightshiftError(error))

@@ -86,8 +86,7 @@ export class JobLogs {
   }
 
   #allowed(attempt: AttemptId, text: string): string {
-    const attempts = this.#attemptChars.get(attempt.jobId) ?? new Map<string, number>()
-    this.#attemptChars.set(attempt.jobId, attempts)
+    const attempts = this.#attemptChars.getOrInsertComputed(attempt.jobId, () => new Map<string, number>())
     const key = `${attempt.chunk}/${attempt.epoch}`
     const used = attempts.get(key) ?? 0
     const total = this.#jobChars.get(attempt.jobId) ?? 0
@@ -176,9 +175,8 @@ export class JobListeners {
 
   /** Subscribes to one job. Returns the unsubscribe function. */
   add(jobId: string, listener: () => void): () => void {
-    const set = this.#byJob.get(jobId) ?? new Set()
+    const set = this.#byJob.getOrInsertComputed(jobId, () => new Set())
     set.add(listener)
-    this.#byJob.set(jobId, set)
     return () => {
       set.delete(listener)
       if (set.size === 0) this.#byJob.delete(jobId)

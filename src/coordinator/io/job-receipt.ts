@@ -8,7 +8,6 @@ import { LIMITS } from '../../model/limits.ts'
 import { hasProvisionalKey, UNKNOWN_HASH } from '../../model/pending-hash.ts'
 import type { Signer, Store } from '../../model/services.ts'
 import { provenanceHashesOf } from '../../model/task.ts'
-import { hex } from '../../util/hex.ts'
 import { MerkleTree } from '../../util/merkle-tree.ts'
 import type { RecipeApp } from '../../verification/check-receipt.ts'
 import { CERTAIN } from '../../verification/credibility.ts'
@@ -70,7 +69,7 @@ export async function* jobReceipt(job: EndedJob): AsyncGenerator<string> {
     else cached.length = 0
   }
   const specHash = (await TASK_SPECS.get(job.store, job.record.id))?.sha256 ?? textHash('')
-  const sealed = { specHash, recipeHash: textHash(recipe), root: hex(tree.root()) }
+  const sealed = { specHash, recipeHash: textHash(recipe), root: tree.root().toHex() }
   const statement = JSON.stringify(statementOf(job, sealed, sums, [...numbers.workers.keys()]))
   yield sealHead('job', statement, recipe, job.signer)
   yield* sealBody(chars <= MAX_CACHED_CHARS ? cached : lines(job, numbers, new LineSums()))
@@ -139,9 +138,7 @@ interface Numbers {
 }
 
 function numberOf(name: string, numbers: Map<string, number>): number {
-  const number = numbers.get(name) ?? numbers.size
-  numbers.set(name, number)
-  return number
+  return numbers.getOrInsertComputed(name, () => numbers.size)
 }
 
 /** Every batch, then every chunk, then every output. */

@@ -49,8 +49,7 @@ export class JobWaits {
   watching(jobId: string, { store, name }: OpenedLocation): OpenedLocation {
     const record = this.#services.state.jobs.get(jobId)?.record
     if (record === undefined) return { store, name }
-    const answered = this.#answered.get(record) ?? new Set()
-    this.#answered.set(record, answered)
+    const answered = this.#answered.getOrInsertComputed(record, () => new Set())
     const watched = watchOutages(store, {
       onAnswer: () => {
         answered.add(name)

@@ -35,9 +35,9 @@ const counted = new WeakMap<readonly File[], number>()
 
 /** Memory use of a file list, in short-path entries. */
 export function partsIn(files: readonly File[]): number {
-  const parts = counted.get(files) ?? files.reduce((sum, { path }) => sum + Math.ceil(path.length / CHARS_PER_PART), 0)
-  counted.set(files, parts)
-  return parts
+  return counted.getOrInsertComputed(files, () =>
+    files.reduce((sum, { path }) => sum + Math.ceil(path.length / CHARS_PER_PART), 0)
+  )
 }
 
 /**

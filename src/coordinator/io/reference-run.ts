@@ -14,7 +14,6 @@ import type { ChunkStore } from '../../model/services.ts'
 import { type AttemptId, chunkTaskId, type FailureClass, type InputFile, taskId } from '../../model/task.ts'
 import type { ResultToCheck } from '../effects.ts'
 import type { ReferenceOutcome, ResultsChecked } from '../events.ts'
-import { hex } from '../../util/hex.ts'
 import { chunkSeed } from '../scheduling/chunk-seed.ts'
 import { appLimits, chunkCountFor, specOfApp } from '../scheduling/task.ts'
 import type { Job, JobRecord } from '../job-state.ts'
@@ -180,7 +179,7 @@ export function chunkEnvironment(record: JobRecord, chunk: number, inputHash: st
     taskId: chunkTaskId({ jobId: id, chunk }),
     chunk,
     chunkCount: chunkCountFor(spec, chunkCount),
-    seed: hex(chunkSeed(record, chunk, inputHash)),
+    seed: chunkSeed(record, chunk, inputHash).toHex(),
     ...(ignoresPosition(spec) ? { hidesPosition: true } : {})
   }
 }

@@ -58,8 +58,7 @@ export async function matchResults(job: Job, inputs: readonly string[], matching
   const wanted = new Map<string, { readonly indexes: number[]; obstacle?: ReuseObstacle }>()
   for (const [index, input] of inputs.entries()) {
     const key = keyOf(input, index, inputs.length)
-    const entry = wanted.get(key) ?? { indexes: [] }
-    wanted.set(key, entry)
+    const entry = wanted.getOrInsertComputed(key, () => ({ indexes: [] }))
     entry.indexes.push(index)
   }
   const unseen = new Set(inputs)

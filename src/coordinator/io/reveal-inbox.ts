@@ -14,7 +14,6 @@ import type { ReceivedFrame } from '../../protocol/transport.ts'
 import { tryParseJson } from '../../util/json.ts'
 import { rest } from '../../util/time-slicing.ts'
 import { deadline } from '../../util/deadline.ts'
-import { hex } from '../../util/hex.ts'
 import { type Attempt, hostOf, listSize } from '../attempt.ts'
 import type { CoordinatorEvent } from '../events.ts'
 import { findAttempt } from '../scheduling/attempts.ts'
@@ -108,7 +107,7 @@ export class RevealInbox {
       const puts = await Promise.allSettled(
         files.map(async ({ content }) => {
           if (content === undefined || content.inline.length === 0) return
-          const sha256 = hex(content.sha256)
+          const sha256 = content.sha256.toHex()
           await this.#io.locks.lock(sha256, attempt.jobId)
           await blobs
             .put(content.inline, { expect: sha256 })

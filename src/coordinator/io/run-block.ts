@@ -88,7 +88,7 @@ export async function runBlock(io: CoordinatorIo, run: BlockRun): Promise<TaskOu
 /** @throws NS_E_FORBIDDEN where a block in a job of this user could harm the coordinator */
 export function requireSandboxFor(io: CoordinatorIo, user: string, { manifest, isMembersContainer }: Block): void {
   // whatever the block's platform: built-in engines would parse the job's files without a sandbox too
-  const isUnsandboxed = [...io.executors.values()].some(({ isolation }) => isolation === 'process')
+  const isUnsandboxed = io.executors.values().some(({ isolation }) => isolation === 'process')
   if (isUnsandboxed && io.unsandboxedForOwner === true && user !== io.state.config.user)
     throw new NightshiftError('NS_E_FORBIDDEN', "this coordinator has no sandbox, so it runs only its owner's jobs", {
       remedy: 'ask its operator to follow the advice of "nightshift doctor"'
@@ -120,8 +120,7 @@ const queues = new WeakMap<Executor, Limiter>()
 
 /** Runs a task after the user's earlier tasks on this executor. */
 export async function runQueuedForUser(executor: Executor, user: string, task: Task, io: TaskIo): Promise<TaskOutcome> {
-  const queue = queues.get(executor) ?? new Limiter(1)
-  queues.set(executor, queue)
+  const queue = queues.getOrInsertComputed(executor, () => new Limiter(1))
   const release = await queue.acquire({ scope: user, signal: io.signal })
   if (release === undefined) return withoutRun(cancelledFailure())
   try {

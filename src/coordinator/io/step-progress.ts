@@ -1,4 +1,4 @@
-import type { StepView } from '../../model/job.ts'
+import type { StepView } from '../../model/job-view.ts'
 import type { Clock } from '../../model/services.ts'
 import type { JobListeners } from './job-logs.ts'
 

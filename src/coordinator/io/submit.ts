@@ -17,7 +17,6 @@ import {
 } from '../../model/job.ts'
 import { REVISED_SETTINGS } from '../../model/job-settings.ts'
 import { newJobId } from '../../model/task.ts'
-import { hex } from '../../util/hex.ts'
 import { compacted } from '../../util/json-memory.ts'
 import type { ReplacementApp } from '../job-app.ts'
 import { taskHashOf, taskOf } from '../scheduling/task.ts'
@@ -109,7 +108,7 @@ export async function resolveJobRequest(
     startedAt: now,
     budget,
     maxPrice: maxPriceOf(spec, budget),
-    seed: hex(io.random.bytes(32)),
+    seed: io.random.bytes(32).toHex(),
     ...(spec.after?.[0] === undefined ? {} : { isWaiting: true }),
     hasEarlierRules: false,
     state: 'SUBMITTED',

@@ -13,8 +13,7 @@ export async function acquireUserPermit(
   limit: number,
   signal: AbortSignal
 ): Promise<() => void> {
-  const limiter = limiters.get(limit) ?? new Limiter(limit)
-  limiters.set(limit, limiter)
+  const limiter = limiters.getOrInsertComputed(limit, () => new Limiter(limit))
   const release = await limiter.acquire({ scope: name, signal })
   if (release === undefined) throw signal.reason
   return release

@@ -88,8 +88,7 @@ export class ContentTracker {
 
   want(member: SwarmMember, id: string, size: number): TrackedDownload {
     this.evict(member, id)
-    const swarm = this.#swarms.get(id) ?? newSwarm(id, size)
-    this.#swarms.set(id, swarm)
+    const swarm = this.#swarms.getOrInsertComputed(id, () => newSwarm(id, size))
     const download = { member, swarm, source: undefined, startedAt: 0 }
     swarm.downloads++
     member.downloads.add(download)

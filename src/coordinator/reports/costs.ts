@@ -134,8 +134,12 @@ export class JobCostCounter {
   }
 
   #share(worker: string): Share {
-    const share: Share = this.#shares.get(worker) ?? { executions: 0, paid: 0n, results: 0, runMs: 0, lost: new Map() }
-    this.#shares.set(worker, share)
-    return share
+    return this.#shares.getOrInsertComputed(worker, () => ({
+      executions: 0,
+      paid: 0n,
+      results: 0,
+      runMs: 0,
+      lost: new Map()
+    }))
   }
 }

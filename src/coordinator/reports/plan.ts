@@ -93,8 +93,7 @@ export interface JobPlan {
   /** workers connected, and those that match */
   readonly workers: { readonly connected: number; readonly matching: number; readonly slots: number }
   readonly sharedAddress?: SharedAddress | undefined
-  /** absent from coordinators of earlier releases */
-  readonly browserTabs?: TabSupport
+  readonly browserTabs: TabSupport
   /** runs per accepted chunk, including verification */
   readonly executions: Band<number>
   /** typical costs with every result checked and with sampling; absent where `--confidence` makes no difference */

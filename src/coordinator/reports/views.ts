@@ -5,7 +5,8 @@ import { earlyFailureWarning } from '../verification/pipeline/early-failure.ts'
 import { peerAccount } from '../../ledger/accounts.ts'
 import type { Calibrations } from '../../market/estimate.ts'
 import { formatByc } from '../../model/bytechip.ts'
-import type { EngineChoice, JobView, JobWarning } from '../../model/job.ts'
+import type { EngineChoice, JobWarning } from '../../model/job.ts'
+import type { JobView } from '../../model/job-view.ts'
 import type { Reason } from '../../model/reasons.ts'
 import { jobEnded, jobFinal } from '../../model/states.ts'
 import type { Evidence } from '../../verification/evidence.ts'
@@ -201,8 +202,8 @@ export interface MachineView extends PublicNames {
   readonly accepted: number
   readonly strikes: number
   readonly banned: boolean
-  /** its bans and exclusions; absent in nodes of earlier releases */
-  readonly restrictions?: readonly Restriction[]
+  /** its bans and exclusions */
+  readonly restrictions: readonly Restriction[]
   /** allowlisted, and without a strike */
   readonly trusted: boolean
   /** an own worker, whose work is free */

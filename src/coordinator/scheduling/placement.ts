@@ -91,10 +91,9 @@ export function selectAward(
   costs: Map<string, number>
 ): number {
   const cost = (award: Award): number => {
-    const known =
-      costs.get(award.worker) ?? total(costTerms(turn, job, turn.state.workers.get(award.worker), award, value))
-    costs.set(award.worker, known)
-    return known
+    return costs.getOrInsertComputed(award.worker, () =>
+      total(costTerms(turn, job, turn.state.workers.get(award.worker), award, value))
+    )
   }
   return bestOfThree(awards, cost, turn.state.chance)
 }

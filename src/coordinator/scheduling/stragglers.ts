@@ -213,8 +213,7 @@ function copySampler(turn: Turn, job: Job, idle: readonly Award[]): (chunk: Chun
   const sets = new Map<readonly WorkerView[], ReadonlySet<WorkerView>>()
   return chunk => {
     const verifiers = provenVerifiers(turn, job, chunk, allProven)
-    const preferred = sets.get(verifiers) ?? new Set(verifiers)
-    sets.set(verifiers, preferred)
+    const preferred = sets.getOrInsertComputed(verifiers, () => new Set(verifiers))
     const isEligible = (worker: WorkerView): boolean =>
       (preferred.size === 0 || preferred.has(worker)) && mayCopy(turn, job, chunk, worker, allProven)
     const drawn = hosts.sample(group => group.filter(isEligible), turn.state.chance)

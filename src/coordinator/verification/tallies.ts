@@ -4,9 +4,7 @@ import type { Job, WorkerTally } from '../job-state.ts'
 const MIN_INCIDENTS = 3
 
 export function tallyOf({ live: { tallies } }: Job, worker: string): WorkerTally {
-  const tally = tallies.get(worker) ?? { results: 0, agreed: 0, differed: 0, failed: 0 }
-  tallies.set(worker, tally)
-  return tally
+  return tallies.getOrInsertComputed(worker, () => ({ results: 0, agreed: 0, differed: 0, failed: 0 }))
 }
 
 export function mostlyDiffers(tally: WorkerTally | undefined): boolean {

@@ -35,9 +35,15 @@ export function KeysPage() {
   )
 }
 
+/** For an action that cannot be undone. */
 function actionColumn<T>(verb: string, nameOf: (row: T) => string, action: (row: T) => unknown): Column<T> {
   const show = (row: T) => (
-    <Button size="compact-xs" variant="default" aria-label={`${verb} ${nameOf(row)}`} onClick={() => action(row)}>
+    <Button
+      size="compact-xs"
+      variant="default"
+      aria-label={`${verb} ${nameOf(row)}`}
+      onClick={() => confirm(`${verb} ${nameOf(row)}? This cannot be undone.`) && action(row)}
+    >
       {verb}
     </Button>
   )
@@ -148,7 +154,7 @@ function Secrets() {
       title="Secrets"
       aside={
         <DialogButton label="Add a secret" size="xs" variant="default">
-          {close => <NewSecret onDone={close} />}
+          {close => <NewSecret stored={secrets.data?.secrets ?? []} onDone={close} />}
         </DialogButton>
       }
     >
@@ -181,13 +187,15 @@ function Secrets() {
   )
 }
 
-function NewSecret({ onDone }: { onDone: () => void }) {
+function NewSecret({ stored, onDone }: { stored: readonly SecretView[]; onDone: () => void }) {
   const [id, setId] = useInputState('')
   const [secretType, setType] = useState<string | null>('s3')
   const [accessKey, setAccessKey] = useInputState('')
   const [secretKey, setSecretKey] = useInputState('')
   const [endpoint, setEndpoint] = useState('')
   const store = async (): Promise<void> => {
+    const isTaken = stored.some(other => other.id === id)
+    if (isTaken && !confirm(`Replace the secret ${id}? Its old value cannot be recovered.`)) return
     const isOwnServer = secretType === 's3' && endpoint !== ''
     const secret = { id, secretType, accessKey, ...(isOwnServer ? { params: { endpoint } } : {}) }
     if ((await act('POST', '/v1/auth/secrets', `${id} was stored`, { secret, secretKey })) !== undefined) onDone()

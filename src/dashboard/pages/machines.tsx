@@ -22,7 +22,7 @@ import { RefusedMachines } from './refused-machines.tsx'
 
 function stateOf(machine: MachineView): readonly [word: string, tone: Tone] {
   // a ban for one app or member leaves it other work
-  if (machine.banned) return [machine.restrictions?.[0]?.scope === ALL_JOBS ? 'Banned' : 'Partly banned', 'bad']
+  if (machine.banned) return [machine.restrictions[0]?.scope === ALL_JOBS ? 'Banned' : 'Partly banned', 'bad']
   if (machine.dismissed) return ['Dismissed', 'quiet']
   if (!machine.connected) return ['Offline', 'quiet']
   if (machine.suspended !== undefined) return ['Paused', 'waiting']
@@ -126,7 +126,7 @@ function Actions({ machine }: { machine: MachineView }) {
   const dismiss = (done: string, atOnce: boolean): void => void act('PUT', `${path}/dismissed`, done, { atOnce })
   return (
     <>
-      {(machine.strikes > 0 || (machine.restrictions?.length ?? 0) > 0) && (
+      {(machine.strikes > 0 || machine.restrictions.length > 0) && (
         <Button
           variant="default"
           onClick={() => void act('POST', `${path}/pardon`, `${name} has no strikes or bans now`)}
@@ -214,7 +214,7 @@ function MachineDetails({ machine, passes, incidents }: MachineRecord) {
         {isAdmin && <Actions machine={machine} />}
       </PageHead>
       <Stack gap="lg">
-        {machine.restrictions?.map((restriction, i) => (
+        {machine.restrictions.map((restriction, i) => (
           <Notice key={i} tone={restriction.reason.code === 'BANNED' ? 'bad' : 'waiting'}>
             {sentence(describeRestriction(restriction))}
           </Notice>

@@ -1,4 +1,4 @@
-import { Button, Drawer, Group, NumberInput, Select, Stack, TextInput } from '@mantine/core'
+import { Button, Drawer, Group, Select, Stack, TextInput } from '@mantine/core'
 import { UserPlus } from 'lucide-react'
 import { useState } from 'react'
 import type { UserView } from '../../api/routes/accounts.ts'
@@ -13,6 +13,8 @@ import { QueryView, MutedText } from '../parts/states.tsx'
 import { byc, chips, since } from '../format.ts'
 import { NewKeyNotice, KeyList } from './keys.tsx'
 import { Form } from '../parts/form.tsx'
+import { decimalText } from '../number-text.ts'
+import { NumberField } from '../parts/number-field.tsx'
 
 const thisMonth = (): string => new Date().toISOString().slice(0, 7)
 const isAdmin = ({ role }: UserView): boolean => role === 'ROLE_ADMIN'
@@ -146,11 +148,11 @@ interface AmountFormProps {
 }
 
 function AmountForm({ label, description, first, verb, onSend }: AmountFormProps) {
-  const [amount, setAmount] = useState<number | string>(first === null ? '' : Number(first))
+  const [amount, setAmount] = useState(first === null ? undefined : Number(first))
   return (
-    <Form onSend={() => onSend(amount === '' ? null : String(amount))}>
+    <Form onSend={() => onSend(amount === undefined ? null : decimalText(amount))}>
       <Group align="flex-end">
-        <NumberInput label={label} description={description} min={0} value={amount} onChange={setAmount} flex={1} />
+        <NumberField label={label} description={description} min={0} value={amount} onChange={setAmount} flex={1} />
         <Button type="submit" variant="default">
           {verb}
         </Button>
@@ -162,19 +164,22 @@ function AmountForm({ label, description, first, verb, onSend }: AmountFormProps
 function NewUser({ onDone }: { onDone: () => void }) {
   const [name, setName] = useState('')
   const [role, setRole] = useState<string | null>('member')
-  const [limit, setLimit] = useState<number | string>(100)
+  const [limit, setLimit] = useState<number | undefined>(100)
   const [key, setKey] = useState<string>()
-  const id = name
-    .toLowerCase()
-    .normalize('NFKD')
-    .replaceAll(/[^a-z0-9]+/g, '-')
-    .replaceAll(/^-|-$/g, '')
+  const [typedId, setTypedId] = useState<string>()
+  const id =
+    typedId ??
+    name
+      .toLowerCase()
+      .normalize('NFKD')
+      .replaceAll(/[^a-z0-9]+/g, '-')
+      .replaceAll(/^-|-$/g, '')
   const add = async (): Promise<void> => {
     const status = await act<{ isUnisolated: boolean }>('GET', '/v1/computing/status', '')
     // Ask now: the new user's jobs will run without approval.
     const why = `This coordinator cannot isolate apps: jobs of ${name} could do everything you can.`
     if (status === undefined || (status.isUnisolated && !confirm(`${why} Do you trust them as yourself?`))) return
-    const monthlyLimit = limit === '' ? null : String(limit)
+    const monthlyLimit = limit === undefined ? null : decimalText(limit)
     const user = await act('POST', '/v1/auth/users', `${name} was added`, { id, name, role, monthlyLimit })
     if (user === undefined) return
     const made = await act<{ apiKey: string }>('POST', '/v1/auth/api_key', '', { name: 'first key', userId: id })
@@ -188,8 +193,15 @@ function NewUser({ onDone }: { onDone: () => void }) {
         data-autofocus
         required
         value={name}
-        description={id === '' ? undefined : `User id: ${id}`}
         onChange={event => setName(event.currentTarget.value)}
+      />
+      <TextInput
+        label="User id"
+        required
+        description="Lower-case Latin letters, digits and hyphens"
+        value={id}
+        error={name !== '' && id === '' ? 'Enter an id, since none follows from this name.' : undefined}
+        onChange={event => setTypedId(event.currentTarget.value.trim())}
       />
       <Select
         label="Role"
@@ -201,7 +213,7 @@ function NewUser({ onDone }: { onDone: () => void }) {
         value={role}
         onChange={setRole}
       />
-      <NumberInput
+      <NumberField
         label="Monthly limit"
         description="ByteChips that their jobs may cost; empty means none"
         min={0}

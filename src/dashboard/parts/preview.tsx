@@ -53,7 +53,7 @@ export function Preview({ result }: { result: Result }) {
 function MediaPreview({ result, kind }: { result: Result; kind: Kind }) {
   const [url, setUrl] = useState<string>()
   const file = useQuery({
-    queryKey: ['file', result.name, result.size, result.link.split('?')[0]],
+    queryKey: ['file', result.name, result.sha256],
     staleTime: Infinity,
     gcTime: 60_000,
     queryFn: async ({ signal }) => {
@@ -108,7 +108,7 @@ async function fetchPrefix(link: string, signal: AbortSignal): Promise<string> {
 
 function TextPreview({ result, isTable }: { result: Result; isTable: boolean }) {
   const text = useQuery({
-    queryKey: ['text', result.name, result.size, result.link.split('?')[0]],
+    queryKey: ['text', result.name, result.sha256],
     staleTime: Infinity,
     queryFn: async ({ signal }) => await fetchPrefix(result.link, signal)
   })

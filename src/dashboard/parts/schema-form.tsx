@@ -1,6 +1,8 @@
-import { Checkbox, JsonInput, NumberInput, Select, Stack, TextInput } from '@mantine/core'
+import { Checkbox, JsonInput, Select, Stack, TextInput } from '@mantine/core'
 import { useState } from 'react'
 import type { JsonSchema } from '../data.ts'
+import { useFieldProblem } from './form.tsx'
+import { NumberField } from './number-field.tsx'
 
 export type Values = Readonly<Record<string, unknown>>
 
@@ -71,13 +73,13 @@ function Field({ name, schema, isRequired, value, onChange }: FieldProps) {
     )
   if (!types.includes('string') && (types.includes('integer') || types.includes('number')))
     return (
-      <NumberInput
+      <NumberField
         {...common}
-        allowDecimal={!types.includes('integer')}
+        isInteger={!types.includes('number')}
         min={schema.minimum}
         max={schema.maximum}
-        value={typeof value === 'number' ? value : ''}
-        onChange={number => onChange(typeof number === 'number' ? number : undefined)}
+        value={typeof value === 'number' ? value : undefined}
+        onChange={onChange}
       />
     )
   if (!types.includes('string')) return <JsonField {...common} value={value} onChange={onChange} />
@@ -90,23 +92,27 @@ function Field({ name, schema, isRequired, value, onChange }: FieldProps) {
   )
 }
 
-/** Edits arrays and objects as JSON. Invalid text stays in the field without being applied. */
+/** Edits arrays and objects as JSON. Invalid text stays in the field, and keeps its form from being sent. */
 function JsonField({ value, onChange, ...common }: Omit<FieldProps, 'name' | 'schema' | 'isRequired'> & object) {
   const [text, setText] = useState(value === undefined ? '' : JSON.stringify(value))
+  const [problem, setProblem] = useState<string>()
+  const ref = useFieldProblem<HTMLTextAreaElement>(problem)
   return (
     <JsonInput
+      ref={ref}
       {...common}
       autosize
       minRows={1}
       maxRows={8}
-      validationError="Invalid JSON"
+      error={problem}
       value={text}
       onChange={next => {
         setText(next)
         try {
           onChange(next.trim() === '' ? undefined : JSON.parse(next))
+          setProblem(undefined)
         } catch {
-          // The field shows its own validation error.
+          setProblem('Enter valid JSON.')
         }
       }}
     />

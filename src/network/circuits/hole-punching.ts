@@ -187,8 +187,6 @@ export class HolePunching {
   }
 
   #attemptsOf(link: Link): Attempts {
-    const attempts = this.#attempts.get(link) ?? { isRunning: false, failures: 0, notBefore: 0 }
-    this.#attempts.set(link, attempts)
-    return attempts
+    return this.#attempts.getOrInsertComputed(link, () => ({ isRunning: false, failures: 0, notBefore: 0 }))
   }
 }

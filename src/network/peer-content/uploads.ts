@@ -38,8 +38,7 @@ export class PeerUploads {
   }
 
   find(peer: string, sha256: string): BlobSource | undefined {
-    return [...this.#grants.values()].find(it => it.peer === peer && it.sha256 === sha256 && it.copy !== undefined)
-      ?.copy
+    return this.#grants.values().find(it => it.peer === peer && it.sha256 === sha256 && it.copy !== undefined)?.copy
   }
 
   revoke(grant: number): void {

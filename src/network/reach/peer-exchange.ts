@@ -111,8 +111,7 @@ export class PeerExchange {
     const connected = new Map(node.getConnections().map(connection => [connection.remotePeer.toString(), connection]))
     const records: string[] = []
     for (const connection of wanted.flatMap(text => connected.get(text) ?? [])) {
-      const signed = this.#signed.get(connection) ?? signedRecordOf(node, connection.remotePeer)
-      this.#signed.set(connection, signed)
+      const signed = this.#signed.getOrInsertComputed(connection, () => signedRecordOf(node, connection.remotePeer))
       const record = await signed
       if (record !== undefined) records.push(record)
       if (records.length === MAX_PEERS) break

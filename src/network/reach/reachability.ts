@@ -94,7 +94,7 @@ export class ReachabilityCheck {
 
   /** Whether any peer failed to dial this node. Reported successes may be forged to keep it from using relays. */
   get hasFailedDial(): boolean {
-    return [...this.#reports.values()].some(({ results }) => isFailedDial(results))
+    return this.#reports.values().some(({ results }) => isFailedDial(results))
   }
 
   view(): Omit<Reachability, 'relay'> {

@@ -85,8 +85,9 @@ export class Snapshots {
     const failures: unknown[] = []
     // A failure spoils the snapshot, but must not reach the coordinator's own deletion.
     const save = async (sha256: string): Promise<void> => {
-      const saved = saving.get(sha256) ?? this.#copyBlob(sha256, target).catch(error => void failures.push(error))
-      saving.set(sha256, saved)
+      const saved = saving.getOrInsertComputed(sha256, () =>
+        this.#copyBlob(sha256, target).catch(error => void failures.push(error))
+      )
       await saved
       saving.delete(sha256)
     }

@@ -68,17 +68,13 @@ async function* walk(root: string): AsyncGenerator<Found> {
 async function* walkBelow(dir: Buffer, prefix: string, depth: number): AsyncGenerator<Found> {
   if (depth > MAX_DEPTH || prefix.length > MAX_PATH_BYTES)
     throw new NightshiftError('NS_E_TOO_LARGE', 'its directories are nested too deeply')
-  const handle = await open(dir, DIRECTORY_FLAGS)
-  try {
-    const base = hasProcfs() ? Buffer.from(`/proc/self/fd/${handle.fd}`) : dir
-    for await (const { name } of await opendir(base, { encoding: 'latin1' })) {
-      const hostPath = pathBelow(base, name)
-      const stats = await lstat(hostPath, { bigint: true })
-      yield { path: prefix + name, hostPath, stats }
-      if (stats.isDirectory()) yield* walkBelow(hostPath, `${prefix}${name}/`, depth + 1)
-    }
-  } finally {
-    await handle.close()
+  await using handle = await open(dir, DIRECTORY_FLAGS)
+  const base = hasProcfs() ? Buffer.from(`/proc/self/fd/${handle.fd}`) : dir
+  for await (const { name } of await opendir(base, { encoding: 'latin1' })) {
+    const hostPath = pathBelow(base, name)
+    const stats = await lstat(hostPath, { bigint: true })
+    yield { path: prefix + name, hostPath, stats }
+    if (stats.isDirectory()) yield* walkBelow(hostPath, `${prefix}${name}/`, depth + 1)
   }
 }
 
@@ -91,17 +87,13 @@ async function entryOf({ path, hostPath, stats }: Found): Promise<CheckpointEntr
 }
 
 async function* readExactly(path: Buffer, size: number): AsyncGenerator<Uint8Array> {
-  const handle = await open(path, FILE_FLAGS)
-  try {
-    for (let position = 0; position < size;) {
-      const buffer = Buffer.allocUnsafe(Math.min(READ_BYTES, size - position))
-      const { bytesRead } = await handle.read(buffer, 0, buffer.length, position)
-      if (bytesRead === 0) throw new Error('a file shrank while it was copied')
-      position += bytesRead
-      yield buffer.subarray(0, bytesRead)
-    }
-  } finally {
-    await handle.close()
+  await using handle = await open(path, FILE_FLAGS)
+  for (let position = 0; position < size;) {
+    const buffer = Buffer.allocUnsafe(Math.min(READ_BYTES, size - position))
+    const { bytesRead } = await handle.read(buffer, 0, buffer.length, position)
+    if (bytesRead === 0) throw new Error('a file shrank while it was copied')
+    position += bytesRead
+    yield buffer.subarray(0, bytesRead)
   }
 }
 

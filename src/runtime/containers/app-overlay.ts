@@ -45,8 +45,7 @@ export async function planAppOverlay(
   for (const { path } of bundle) {
     let tree = root
     for (const name of path.split('/')) {
-      const child: AppTree = tree.get(name) ?? new Map<string, AppTree>()
-      tree.set(name, child)
+      const child: AppTree = tree.getOrInsertComputed(name, () => new Map<string, AppTree>())
       tree = child
     }
   }

@@ -241,7 +241,7 @@ export class DirectoryImageStore implements ImageStore {
   async #removeUnused(layers: Iterable<string>): Promise<void> {
     for (const id of layers) {
       const dir = join(this.#layers, id)
-      if (!existsSync(dir) || [...this.#index.values()].some(record => record.layers.has(id))) continue
+      if (!existsSync(dir) || this.#index.values().some(record => record.layers.has(id))) continue
       if (![...this.#building].some(others => others.includes(id))) await removeTree(dir)
     }
   }

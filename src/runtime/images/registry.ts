@@ -311,8 +311,7 @@ export class RegistryClient {
 
   /** Resolves each name once, to prevent DNS rebinding between the check and the connection. */
   async #addressesOf(host: string): Promise<LookupAddress[]> {
-    const found = this.#addresses.get(host) ?? resolveUntrustedName(withoutBrackets(host))
-    this.#addresses.set(host, found)
+    const found = this.#addresses.getOrInsertComputed(host, () => resolveUntrustedName(withoutBrackets(host)))
     return await found
   }
 }

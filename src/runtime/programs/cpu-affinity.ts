@@ -75,7 +75,7 @@ const siblingRanks = new Map<number, number>()
 
 function siblingRank(cpu: number): number {
   const path = `/sys/devices/system/cpu/cpu${cpu}/topology/thread_siblings_list`
-  const rank = siblingRanks.get(cpu) ?? (existsSync(path) ? parseCpuList(readFileSync(path, 'utf8')).indexOf(cpu) : 0)
-  siblingRanks.set(cpu, rank)
-  return rank
+  return siblingRanks.getOrInsertComputed(cpu, () =>
+    existsSync(path) ? parseCpuList(readFileSync(path, 'utf8')).indexOf(cpu) : 0
+  )
 }

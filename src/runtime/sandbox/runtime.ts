@@ -30,8 +30,7 @@ const pinned = new Map<RunnerKind, Promise<Runtime>>()
  * starts sandboxes.
  */
 export async function runtimeOf(kind: RunnerKind, log: (message: string) => void): Promise<Runtime> {
-  const known = pinned.get(kind) ?? pinRuntime(kind, log)
-  pinned.set(kind, known)
+  const known = pinned.getOrInsertComputed(kind, () => pinRuntime(kind, log))
   return await known.catch((error: unknown) => {
     pinned.delete(kind)
     throw error

@@ -62,7 +62,7 @@ export async function protectedFileMatcher(dir: string): Promise<(file: string) 
       if (!parts.has(at) && ['app', 'image.json', 'requirements.txt'].some(name => existsSync(join(at, name))))
         parts.set(at, await buildFileMatcher(at))
     return (
-      [...parts.values()].some(isRun => isRun(file)) ||
+      parts.values().some(isRun => isRun(file)) ||
       own.some(path => mayContain(path, file)) ||
       isInNodeDirectory(dirname(file), dir)
     )

@@ -1,6 +1,6 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { NightshiftError } from '../../model/errors.ts'
-import type { JobView } from '../../model/job.ts'
+import type { JobView } from '../../model/job-view.ts'
 import { jobEnded } from '../../model/states.ts'
 import type { ApiClient } from './api-client.ts'
 import type { ResultPage } from '../../model/open-job.ts'

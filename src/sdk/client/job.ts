@@ -5,7 +5,8 @@ import { pipeline } from 'node:stream/promises'
 import type { LogLine } from '../../coordinator/io/job-logs.ts'
 import { type ErrorCode, NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
-import type { AbortAfter, JobSettings, JobUpdate, JobView } from '../../model/job.ts'
+import type { AbortAfter, JobSettings, JobUpdate } from '../../model/job.ts'
+import type { JobView } from '../../model/job-view.ts'
 import { RootedDir } from '../../fs/rooted-dir.ts'
 import { isHidden, defuseGitPath } from '../../model/paths.ts'
 import {
@@ -171,17 +172,13 @@ export class ResultFile {
     }
     await makeDirectory(dirname(path))
     checkOwner(path)
-    const file = await open(path, OVERWRITE_FLAGS).catch((error: unknown) => {
+    await using file = await open(path, OVERWRITE_FLAGS).catch((error: unknown) => {
       if ((error as NodeJS.ErrnoException).code !== 'ELOOP') throw error
       throw new NightshiftError('NS_E_PATH_UNSAFE', `${path} is a symlink`, { remedy: 'pass the path of its target' })
     })
-    try {
-      // Check again after opening: another user could have created the file in between (TOCTOU).
-      checkOwner(path)
-      await pipeline(await this.read(signal), file.createWriteStream())
-    } finally {
-      await file.close()
-    }
+    // Check again after opening: another user could have created the file in between (TOCTOU).
+    checkOwner(path)
+    await pipeline(await this.read(signal), file.createWriteStream())
   }
 }
 

@@ -1,6 +1,7 @@
 import { Readable } from 'node:stream'
 import { NightshiftError } from '../../model/errors.ts'
-import type { JobUpdate, JobView } from '../../model/job.ts'
+import type { JobUpdate } from '../../model/job.ts'
+import type { JobView } from '../../model/job-view.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { AddedChunk } from '../../model/open-job.ts'
 import { requestWithReconnect } from './follow.ts'

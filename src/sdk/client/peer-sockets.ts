@@ -10,8 +10,7 @@ const dialers = new Map<string, Promise<ApiDialer>>()
 /** Opens a socket to a coordinator's API over libp2p, which is large and so loaded only now. */
 export async function openPeerSocket(contact: Contact, signal?: AbortSignal): Promise<Socket> {
   const key = JSON.stringify(contact)
-  const dialer = dialers.get(key) ?? newDialer(contact)
-  dialers.set(key, dialer)
+  const dialer = dialers.getOrInsertComputed(key, () => newDialer(contact))
   const opening = (await dialer).openSocket()
   if (signal === undefined) return await opening
   // Other requests may be waiting for the same dial, so it goes on.

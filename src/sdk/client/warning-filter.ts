@@ -1,4 +1,4 @@
-import type { JobView } from '../../model/job.ts'
+import type { JobView } from '../../model/job-view.ts'
 
 /** Warnings name the latest chunk that differed, so they change all the time. */
 const MAX_EARLY_WARNINGS = 6
@@ -8,10 +8,7 @@ export class WarningFilter {
   readonly #shown = new Set<string>()
   readonly #commands = new Set<string>()
 
-  /**
-   * Those on which the owner can still act. The others contain counts that change until the end. A coordinator before
-   * 0.7 marks none as urgent, so its warnings may wait for `remaining`.
-   */
+  /** Those on which the owner can still act. The others contain counts that change until the end. */
   urgent({ warnings = [], warningDetails = [], verification, reuse }: JobView): readonly string[] {
     const { suspect, differences, unmatchedChecks, blindChunks } = verification
     const areAllUrgent = suspect || (differences ?? unmatchedChecks ?? blindChunks ?? reuse?.chunks) !== undefined

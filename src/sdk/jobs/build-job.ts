@@ -7,7 +7,7 @@ import type { BlockDirectory } from '../../data/blocks/block-directory.ts'
 import type { BlockKind } from '../../model/block.ts'
 import { holdsImage, imageTools, recipeOf } from '../images.ts'
 import { sendableBlock, type SendOptions, uploadInput } from './sending.ts'
-import type { JobView } from '../../model/job.ts'
+import type { JobView } from '../../model/job-view.ts'
 import { withTreeDetails } from '../../data/engines/tree-details.ts'
 import { openSource } from '../../data/sources/input-files.ts'
 

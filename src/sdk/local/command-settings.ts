@@ -66,7 +66,7 @@ export class SettingsSearch {
 
   get isByClass(): boolean {
     const { determinism = this.#manifest.determinism } = this.#given
-    return determinism === 'class' || [...this.treatments.values()].some(({ how }) => how === 'class')
+    return determinism === 'class' || this.treatments.values().some(({ how }) => how === 'class')
   }
 
   get settings(): ProposedSettings {

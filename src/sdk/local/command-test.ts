@@ -71,7 +71,7 @@ export async function testCommands(
     const search = new SettingsSearch(manifest, given, samples, compare)
     await search.run()
     // The CPU is the cause only if a run as on another one repeats too.
-    if (twins.length > 0 && [...search.treatments.values()].some(({ how }) => how === 'class')) {
+    if (twins.length > 0 && search.treatments.values().some(({ how }) => how === 'class')) {
       for (const twin of twins.splice(0)) samples.push(await twin())
       continue
     }

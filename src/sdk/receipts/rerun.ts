@@ -34,7 +34,6 @@ import type { Frontend } from '../frontend.ts'
 import { importedImagesIfAvailable } from '../imported-images.ts'
 import { approveOnce } from '../approval/approve.ts'
 import { networkCapabilities } from '../approval/capabilities.ts'
-import { hex } from '../../util/hex.ts'
 import { ignoresPosition } from '../../model/chunk-position.ts'
 import { isBuiltin } from '../../model/job.ts'
 
@@ -131,7 +130,7 @@ export async function rerunChunks(
       try {
         await withRunComparer(runner.through, undefined, async compare => {
           for (const line of app.lines) {
-            const ofChunk = hex(chunkSeed({ seed, spec: app.recipe }, line.chunk, line.inputHash))
+            const ofChunk = chunkSeed({ seed, spec: app.recipe }, line.chunk, line.inputHash).toHex()
             const problem = await rerunChunk(
               frontend,
               runner,

@@ -114,8 +114,7 @@ export class Pools {
       throw new NightshiftError('NS_E_USAGE', 'there is no such join token', {
         remedy: '"nightshift join-token list" shows their ids and names'
       })
-    const group = this.#groups.get(token) ?? { estimator: new DemandEstimator() }
-    this.#groups.set(token, group)
+    const group = this.#groups.getOrInsertComputed(token, () => ({ estimator: new DemandEstimator() }))
     const workers = this.#workers(id =>
       token === undefined ? !this.#pools.some(({ record }) => record.tokenId === id) : found.some(one => one.id === id)
     )

@@ -6,7 +6,6 @@ import { NightshiftError } from '../../model/errors.ts'
 import type { Signer, Store } from '../../model/services.ts'
 import type { AttemptId } from '../../model/task.ts'
 import type { Receipt } from '../../protocol/control.ts'
-import { fromHex, hex } from '../../util/hex.ts'
 import { MerkleTree } from '../../util/merkle-tree.ts'
 import { signAttestation } from '../../verification/commitment.ts'
 import { sealBody, type SealedLine, sealHead, sealLine } from '../../verification/sealed-file.ts'
@@ -32,7 +31,7 @@ export function onReceipt(turn: WorkerTurn, peer: string, wire: Receipt): void {
     const taken = takeReceipt(channel, signed, holdId => acceptedPrice(unpaid.get(holdId)?.attempt))
     if (taken.kind === 'equivocation') return banForEquivocation(turn, peer, taken.proof)
     if (taken.kind === 'refused') {
-      const restored = restoreFromAck(channel, signed, hex(wire.countersignature), signer)
+      const restored = restoreFromAck(channel, signed, wire.countersignature.toHex(), signer)
       if (restored !== undefined) {
         saveRecord(turn, peer, { channel: restored })
         evictUnexplained(turn)
@@ -132,8 +131,8 @@ function finishPaid(turn: WorkerTurn, key: string, attempt: FinishedAttempt): vo
 function acknowledge(turn: WorkerTurn, peer: string): void {
   const last = highest(recordOf(turn.state, peer).channel)
   if (last === undefined) return
-  const signature = fromHex(signAck(last.hash, turn.state.signer))
-  turn.send(peer, { receiptAck: { seq: last.receipt.seq, hash: fromHex(last.hash), signature } })
+  const signature = Uint8Array.fromHex(signAck(last.hash, turn.state.signer))
+  turn.send(peer, { receiptAck: { seq: last.receipt.seq, hash: Uint8Array.fromHex(last.hash), signature } })
 }
 
 /** Stores the proof and bans the coordinator permanently. */
@@ -170,7 +169,7 @@ export async function* lifetimeReceipt(store: Store, signer: Signer, at: number)
     }),
     receipts: tree.size,
     works,
-    root: hex(tree.root())
+    root: tree.root().toHex()
   }
   yield sealHead('worker', JSON.stringify(statement), '{}', signer)
   yield* sealBody(paymentLines(records, store, signer))

@@ -1,7 +1,6 @@
 import { recordOf } from '../billing/accounts.ts'
 import type { Reason } from '../../model/reasons.ts'
 import type { Draw, HeartbeatAck, RevealRequest, Standing } from '../../protocol/control.ts'
-import { fromHex, hex } from '../../util/hex.ts'
 import { coordinatorPolicy } from '../coordinator-policy.ts'
 import { drawProblem } from '../../verification/audit-draw.ts'
 import { type ConductCounts, unfairness, withConduct } from '../../verification/coordinator-reputation.ts'
@@ -127,7 +126,7 @@ export function expectDraw(
 ): void {
   if (!drawFollows) return
   const members = attempts.map(({ lotHash }, place) => ({
-    lotHash: fromHex(lotHash),
+    lotHash: Uint8Array.fromHex(lotHash),
     commitment: commitments[place] as Uint8Array
   }))
   const { dueDraws } = turn.state
@@ -161,7 +160,7 @@ export function forgetMissedDraws(turn: WorkerTurn): void {
 }
 
 function drawKey(coordinator: string, merkleRoot: Uint8Array): string {
-  return `${coordinator}/${hex(merkleRoot)}`
+  return `${coordinator}/${merkleRoot.toHex()}`
 }
 
 /** Keeps a coordinator's bans and exclusions of this worker for its owner. Nothing else depends on them. */

@@ -13,7 +13,6 @@ import { closePeerConnections, forwardToPeer } from '../../../src/sdk/client/pee
 import { checkInvitation, logInAsLender, logInWithCode } from '../../../src/sdk/login.ts'
 import { peerEndpoint, readEndpoint } from '../../../src/api/endpoint.ts'
 import type { InvitationView } from '../../../src/service/invitations.ts'
-import { hex } from '../../../src/util/hex.ts'
 import { folder } from '../../support/folder.ts'
 import { type StartedNode, startNode } from '../../support/nodes.ts'
 
@@ -35,7 +34,7 @@ async function invite(body: object = {}): Promise<InvitationView> {
 async function newWorker(): Promise<{ dir: string; peer: string; sign: (bytes: Uint8Array) => string }> {
   const dir = await folder()
   const { peerId, privateKey } = await loadIdentity(dir)
-  return { dir, peer: peerId, sign: bytes => hex(nodeSigner(peerId, privateKey.raw).sign(bytes)) }
+  return { dir, peer: peerId, sign: bytes => nodeSigner(peerId, privateKey.raw).sign(bytes).toHex() }
 }
 
 async function userOf(client: Nightshift): Promise<string> {

@@ -10,7 +10,6 @@ import { keyFromSeed } from '../../../src/network/identity.ts'
 import type { Hello, Message } from '../../../src/protocol/control.ts'
 import { nodeSigner } from '../../../src/protocol/signing.ts'
 import type { Transport } from '../../../src/protocol/transport.ts'
-import { hex } from '../../../src/util/hex.ts'
 import { paidBy } from '../../../src/worker/billing/accounts.ts'
 import { initialWorkerState, type WorkerEvent, type WorkerState, WorkerTurn } from '../../../src/worker/state.ts'
 import { finishWorkerTurn, handleWorkerEvent } from '../../../src/worker/worker.ts'
@@ -152,7 +151,7 @@ export class Volunteers {
       files: [file],
       ran: provenanceHashesOf(taskOf(record.spec, record.chunkCount)),
       usage: { wallMs: TASK_MS, cpuMs: TASK_MS, peakMemoryBytes: 0 },
-      nonce: hex(this.#random.bytes(32))
+      nonce: this.#random.bytes(32).toHex()
     } as const
     this.#handle(volunteer, { kind: 'task-done', key, result, content: [file.sha256] })
   }
@@ -174,7 +173,7 @@ export class Volunteers {
   /** A worker sends a small result with its reveal. */
   #withContent({ files }: Volunteer, message: Message): Message {
     for (const { content } of message.reveal?.files ?? [])
-      if (content !== undefined) content.inline = Uint8Array.from(files.get(hex(content.sha256)) ?? [])
+      if (content !== undefined) content.inline = Uint8Array.from(files.get(content.sha256.toHex()) ?? [])
     return message
   }
 }

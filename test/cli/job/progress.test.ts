@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { JobProgress } from '../../../src/cli/job/job-progress.ts'
-import type { JobView } from '../../../src/model/job.ts'
+import type { JobView } from '../../../src/model/job-view.ts'
 
 const JOB = { state: 'RUNNING', chunks: { total: 10_000, done: 0, failed: 0, active: 0 }, rate: 1, cost: '0' }
 

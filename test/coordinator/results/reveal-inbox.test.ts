@@ -8,7 +8,6 @@ import { NightshiftError } from '../../../src/model/errors.ts'
 import type { BlobRef } from '../../../src/model/services.ts'
 import type { Message, Reveal } from '../../../src/protocol/control.ts'
 import { DiskReserve, noSpace } from '../../../src/fs/disk-reserve.ts'
-import { fromHex } from '../../../src/util/hex.ts'
 import { Bench } from '../support.ts'
 
 const JOB = 'j-aaaaaaaaaaaaaaaa'
@@ -375,7 +374,7 @@ describe('RevealInbox', () => {
       // Like the real fetch.
       if (!(await into.has(ref.sha256))) await into.put(Buffer.alloc(ref.size))
     }
-    const fileList = { sha256: fromHex(sha256), size: 10, inline: new Uint8Array() }
+    const fileList = { sha256: Uint8Array.fromHex(sha256), size: 10, inline: new Uint8Array() }
     receive('w1', { reveal: { ...(reveal('w1', 3).reveal as Reveal), fileList } })
     await posted('message', 1)
     expect(open).not.toHaveBeenCalled()
@@ -406,7 +405,7 @@ describe('RevealInbox', () => {
     const files = ['false', ...texts].map((path, i) => ({
       path,
       content: {
-        sha256: fromHex(hashes[i - 1] ?? known.sha256),
+        sha256: Uint8Array.fromHex(hashes[i - 1] ?? known.sha256),
         size: path.length,
         inline: Uint8Array.from(Buffer.from(path))
       }

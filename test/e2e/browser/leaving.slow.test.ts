@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import type { JobView } from '../../../src/model/job.ts'
+import type { JobView } from '../../../src/model/job-view.ts'
 import type { WorkerStatus } from '../../../src/worker/reports.ts'
 import { until } from '../../support/command.ts'
 import { type Browser, lend, peerOf, press, stateOf, stop, totalsOf, waitForState } from './browser.ts'

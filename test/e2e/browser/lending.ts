@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { BalanceView } from '../../../src/api/routes/wallet.ts'
-import type { JobView } from '../../../src/model/job.ts'
+import type { JobView } from '../../../src/model/job-view.ts'
 import { until } from '../../support/command.ts'
 import {
   type Browser,

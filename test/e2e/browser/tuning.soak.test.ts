@@ -1,7 +1,7 @@
 import { cp, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import type { JobView } from '../../../src/model/job.ts'
+import type { JobView } from '../../../src/model/job-view.ts'
 import { checkResult } from '../../../src/sdk/examples/check.ts'
 import { endOf, until } from '../../support/command.ts'
 import { installRequirements } from '../../support/python.ts'

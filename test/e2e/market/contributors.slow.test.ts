@@ -1,7 +1,7 @@
 import { readdir, readFile, writeFile } from 'node:fs/promises'
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import type { JobCosts } from '../../../src/coordinator/reports/costs.ts'
-import type { JobView } from '../../../src/model/job.ts'
+import type { JobView } from '../../../src/model/job-view.ts'
 import { archiveOf, busyboxLayer, makeImage } from '../../containers/support/image.ts'
 import { until } from '../../support/command.ts'
 import { UserMachines } from '../../support/user-machines.ts'

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { AttemptView } from '../../../src/coordinator/access/chunks.ts'
-import type { JobView } from '../../../src/model/job.ts'
+import type { JobView } from '../../../src/model/job-view.ts'
 import type { CoordinatorAccount } from '../../../src/worker/reports.ts'
 import { BUSYBOX } from '../../containers/support/image.ts'
 import { UserMachines } from '../../support/user-machines.ts'

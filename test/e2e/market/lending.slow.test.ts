@@ -1,7 +1,7 @@
 import { writeFile } from 'node:fs/promises'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { MachineView } from '../../../src/coordinator/reports/views.ts'
-import type { JobView } from '../../../src/model/job.ts'
+import type { JobView } from '../../../src/model/job-view.ts'
 import type { JobOfWork } from '../../../src/node/work-history.ts'
 import type { AuctionView } from '../../../src/worker/state.ts'
 import type { CoordinatorAccount, WorkerStatus } from '../../../src/worker/reports.ts'

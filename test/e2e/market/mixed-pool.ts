@@ -1,7 +1,7 @@
 import { readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, vi } from 'vitest'
-import type { JobView } from '../../../src/model/job.ts'
+import type { JobView } from '../../../src/model/job-view.ts'
 import { VolunteerPool } from '../../support/volunteers.ts'
 
 export const FORGER = 'host1'

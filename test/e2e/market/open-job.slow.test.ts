@@ -1,7 +1,7 @@
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import type { JobView } from '../../../src/model/job.ts'
+import type { JobView } from '../../../src/model/job-view.ts'
 import type { ResultEvent } from '../../../src/model/open-job.ts'
 import { BUSYBOX } from '../../containers/support/image.ts'
 import { until } from '../../support/command.ts'

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
-import type { JobView } from '../../../src/model/job.ts'
+import type { JobView } from '../../../src/model/job-view.ts'
 import type { WorkerStatus } from '../../../src/worker/reports.ts'
 import { endOf } from '../../support/command.ts'
 import { whyNoNetworks } from '../../support/netns.ts'

@@ -1,7 +1,7 @@
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
-import type { JobView } from '../../../src/model/job.ts'
+import type { JobView } from '../../../src/model/job-view.ts'
 import { checkResult } from '../../../src/sdk/examples/check.ts'
 import { endOf, until, type Ended } from '../../support/command.ts'
 import { whyNoNetworks } from '../../support/netns.ts'

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { JobPlan } from '../../../src/coordinator/reports/plan.ts'
-import type { JobView } from '../../../src/model/job.ts'
+import type { JobView } from '../../../src/model/job-view.ts'
 import { endOf, until } from '../../support/command.ts'
 import { whyNoNetworks } from '../../support/netns.ts'
 import { UserMachines } from '../../support/user-machines.ts'

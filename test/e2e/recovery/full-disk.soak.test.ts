@@ -13,7 +13,7 @@ import { once } from 'node:events'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { MIB } from '../../../src/model/units.ts'
-import type { JobView } from '../../../src/model/job.ts'
+import type { JobView } from '../../../src/model/job-view.ts'
 
 async function smallDisk(sizeMiB: number): Promise<string> {
   const dir = await folder({})

@@ -6,7 +6,6 @@ import { framed, StreamReader } from '../../../src/network/stream-io.ts'
 import { BlobRequest } from '../../../src/protocol/blob.ts'
 import { refToWire } from '../../../src/protocol/codec.ts'
 import { Announce, Frame, Heartbeat, Offer, Requirements } from '../../../src/protocol/control.ts'
-import { hex } from '../../../src/util/hex.ts'
 import { messagesOf, startNode, until } from '../support/nodes.ts'
 import { greet, rawPeer } from '../support/raw-peer.ts'
 import { field } from '../support/wire.ts'
@@ -45,7 +44,10 @@ describe('frame cost accounting', () => {
 
   it('accepts a frame full of revealed files', () => {
     const hash = new Uint8Array(32)
-    const files = Array.from({ length: 100 }, () => ({ path: 'a', content: refToWire({ sha256: hex(hash), size: 0 }) }))
+    const files = Array.from({ length: 100 }, () => ({
+      path: 'a',
+      content: refToWire({ sha256: hash.toHex(), size: 0 })
+    }))
     const attempt = { jobId: 'j-aaaaaaaaaaaaaaaa', chunk: 0, epoch: 0 }
     const reveal = { attempt, resultHash: hash, nonce: hash, exitCode: 0, files, attestation: new Uint8Array() }
     const frame = Frame.encode({ messages: Array.from({ length: 60 }, () => encodeMessage({ reveal })) })

@@ -8,7 +8,6 @@ import type { CoordinatorState } from '../../../src/coordinator/state.ts'
 import { Turn } from '../../../src/coordinator/turn.ts'
 import { receiptToWire, type SignedReceipt, signReceipt } from '../../../src/ledger/payment-receipt.ts'
 import type { Write } from '../../../src/model/services.ts'
-import { fromHex, hex } from '../../../src/util/hex.ts'
 import { drawnNumber, auditSecretOf } from '../../../src/verification/audit-draw.ts'
 import { commitment } from '../../../src/verification/commitment.ts'
 import type { WorkerAttempt } from '../../../src/worker/attempts.ts'
@@ -123,10 +122,10 @@ it('detects an attacker that learned the audit secrets before the ledger was los
     const { id } = net.worker(name).attempts.get(event.key) as WorkerAttempt
     const { value } = event.result
     const numberOf = (nonce: Uint8Array) =>
-      drawnNumber(auditSecretOf(record.seed, id), commitment(id, name, fromHex(value), nonce))
+      drawnNumber(auditSecretOf(record.seed, id), commitment(id, name, Uint8Array.fromHex(value), nonce))
     // the lowest numbers are audited
     const nonces = Array.from({ length: 20 }, () => net.random.bytes(32)).sort((a, b) => numberOf(a) - numberOf(b))
-    handle(name, { ...event, result: { ...event.result, nonce: hex(nonces.at(lies(id) ? -1 : 0) as Uint8Array) } })
+    handle(name, { ...event, result: { ...event.result, nonce: (nonces.at(lies(id) ? -1 : 0) as Uint8Array).toHex() } })
   }
   net.quiet(2000)
   net.submit(record, 60)

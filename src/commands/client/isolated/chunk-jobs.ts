@@ -8,7 +8,8 @@ import type { LogLine } from '../../../coordinator/io/job-logs.ts'
 import type { MachineView } from '../../../coordinator/reports/views.ts'
 import { asNightshiftError, NightshiftError } from '../../../model/errors.ts'
 import type { FileRef } from '../../../model/files.ts'
-import type { AbortAfter, JobView } from '../../../model/job.ts'
+import type { AbortAfter } from '../../../model/job.ts'
+import type { JobView } from '../../../model/job-view.ts'
 import { newJobId } from '../../../model/ids.ts'
 import { sha256Of } from '../../../fs/file-hash.ts'
 import { UNATTENDED } from '../../../sdk/frontend.ts'
@@ -356,7 +357,6 @@ export class ChunkJobs<C extends FilledCommand> {
 
   async #adopt(job: RecordedJob, unchanged: ReadonlyMap<string, PlannedTask<C>>): Promise<void> {
     const { events, context } = this.#session
-    // Whole chunks only: older runners put the files of all commands in one directory.
     const groups = job.chunks.map(keys =>
       (keys.every(key => unchanged.has(key)) ? keys : []).flatMap(key => unchanged.get(key) ?? [])
     )

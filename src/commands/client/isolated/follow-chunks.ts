@@ -4,7 +4,7 @@ import { type ReconnectOptions, followItems, followJob } from '../../../sdk/clie
 import type { JobClient } from '../../../sdk/client/jobs-api.ts'
 import type { ChunkResult } from '../../../model/block.ts'
 import { type FileRef, resultHash } from '../../../model/files.ts'
-import type { JobView } from '../../../model/job.ts'
+import type { JobView } from '../../../model/job-view.ts'
 import type { RecordedJob } from '../journal.ts'
 
 const CONCURRENT_CHUNKS = 4
@@ -76,8 +76,7 @@ function resultsIn(output: readonly FileRef[]): readonly ChunkResult[] {
   const chunks = new Map<number, FileRef[]>()
   for (const file of output) {
     const chunk = Number(file.path.slice(0, file.path.indexOf('/')))
-    const found = chunks.get(chunk) ?? []
-    chunks.set(chunk, found)
+    const found = chunks.getOrInsert(chunk, [])
     found.push(file)
   }
   return [...chunks].map(([chunk, own]) => ({ chunk, files: own }))

@@ -129,7 +129,7 @@ export class CallerRoot {
    * version, or else ends the run.
    */
   #versionIfStale(pid: number, path: string): CallerNode | undefined {
-    if (![...this.watches.values()].some(({ stale }) => stale.has(path))) return undefined
+    if (!this.watches.values().some(({ stale }) => stale.has(path))) return undefined
     const watches = watchesOf(pid, this.watches)
     const old = watches.length === 1 ? watches[0]?.pin(path) : undefined
     if (old !== undefined) return old.references > 0 ? old : undefined

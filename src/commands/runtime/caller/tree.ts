@@ -219,8 +219,7 @@ export class CallerTree {
       if (directory.listing?.entries.has('__pycache__') === true)
         this.list(join(directory.path, '__pycache__')).catch(() => undefined)
     }
-    const request = this.#listingRequests.get(directory) ?? fetch()
-    this.#listingRequests.set(directory, request)
+    const request = this.#listingRequests.getOrInsertComputed(directory, () => fetch())
     await request.finally(() => this.#listingRequests.delete(directory))
   }
 

@@ -1,5 +1,5 @@
 import { isWithin } from '../../../fs/entries.ts'
-import type { Grant, Intent } from '../../../protocol/commands.ts'
+import type { PermitAnswer, Intent } from '../../../protocol/commands.ts'
 import { listenersOn } from '../../shared/listeners.ts'
 import type { ObserverListener } from '../launcher.ts'
 import type { OpenView } from '../slot-view.ts'
@@ -12,7 +12,7 @@ const MAX_DISCARDED_MS = 60_000
 
 /** A command's way to ask the scheduler. A refusal comes as the command's cancellation. */
 export interface Permits {
-  readonly ask: (intent: Intent) => Promise<Grant>
+  readonly ask: (intent: Intent) => Promise<PermitAnswer>
   readonly unlock: (path: string, hasChanges: boolean) => void
 }
 
@@ -172,7 +172,7 @@ export class Observation implements ObserverListener {
     if (!isWritable && call !== 'update' && !isWithin(path, [...writableMounts.values()])) this.refusedWrites.push(path)
   }
 
-  async #catchUp({ isBehind }: Grant): Promise<void> {
+  async #catchUp({ isBehind }: PermitAnswer): Promise<void> {
     if (isBehind !== true || this.hasEnded) return
     const { view } = this.#open
     this.#hasCaughtUp = view.refresh !== undefined

@@ -112,8 +112,7 @@ export class CommitLogReader {
   }
 
   #loadCommit({ seq, outcome, files, removed = [], isRepeated }: CommitLine): void {
-    const command = this.commands.get(seq) ?? { paths: new Set<string>() }
-    this.commands.set(seq, command)
+    const command = this.commands.getOrInsertComputed(seq, () => ({ paths: new Set<string>() }))
     this.sequence.push(seq)
     if (outcome !== undefined) command.outcome = outcome
     if (isRepeated !== true)

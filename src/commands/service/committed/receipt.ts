@@ -1,9 +1,8 @@
 import type { CommittedOutcome } from '../../../model/commit-log.ts'
 import { type FileRef, resultHash } from '../../../model/files.ts'
-import type { JobView } from '../../../model/job.ts'
+import type { JobView } from '../../../model/job-view.ts'
 import { UNKNOWN_HASH } from '../../../model/pending-hash.ts'
 import type { Signer } from '../../../model/services.ts'
-import { hex } from '../../../util/hex.ts'
 import { MerkleTree } from '../../../util/merkle-tree.ts'
 import { type CommandRecipe, commandRecipeApp } from '../../../verification/command-recipe.ts'
 import { CERTAIN } from '../../../verification/credibility.ts'
@@ -60,7 +59,7 @@ export function* commandReceipt(job: JobView, commands: readonly EndedCommand[],
     strikes: 0,
     checks: { batches: 0, audits: 0, revoked: 0, comparisons: 0, disagreements: 0 },
     workers: [...workers].map(([peer, i]) => ({ peer, chunks: sums.workers[i]?.chunks ?? 0, paid: '0' })),
-    root: hex(tree.root())
+    root: tree.root().toHex()
   }
   yield sealHead('job', JSON.stringify(statement), recipe, signer)
   for (let first = 0; first < lines.length; first += LINES_PER_WRITE) {

@@ -298,8 +298,7 @@ export class FileServer {
   }
 
   #fileSystemType(path: string, dev: number): number {
-    const type = this.#fileSystemTypes.get(dev) ?? statfsSync(osPath(path)).type
-    this.#fileSystemTypes.set(dev, type)
+    const type = this.#fileSystemTypes.getOrInsertComputed(dev, () => statfsSync(osPath(path)).type)
     return type
   }
 }

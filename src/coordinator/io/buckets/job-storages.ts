@@ -32,9 +32,7 @@ export class JobStorages {
   direct(job: Job | undefined): BucketStorage | undefined {
     if (job?.record.direct === undefined) return undefined
     const { id } = job.record
-    const storage = this.#direct.get(id) ?? new BucketStorage(this.#io, job, join(this.#windowsDir, id))
-    this.#direct.set(id, storage)
-    return storage
+    return this.#direct.getOrInsertComputed(id, () => new BucketStorage(this.#io, job, join(this.#windowsDir, id)))
   }
 
   /** The input of a direct job that has this hash and is leased to this worker. */

@@ -103,8 +103,7 @@ export class BucketListing {
 
   async #page(index: number): Promise<ListingPage | undefined> {
     const at = pageStart(index)
-    const page = this.#pages.get(at) ?? LISTINGS.get(this.#io.store, [this.#record.id, at])
-    this.#pages.set(at, page)
+    const page = this.#pages.getOrInsertComputed(at, () => LISTINGS.get(this.#io.store, [this.#record.id, at]))
     if (this.#pages.size > CACHED_PAGES) this.#pages.delete(this.#pages.keys().next().value as number)
     return await page
   }

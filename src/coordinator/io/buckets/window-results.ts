@@ -181,9 +181,7 @@ export class WindowResults {
   }
 
   #slotOf(chunk: number): Slot {
-    const slot = this.#slots.get(chunk) ?? { files: new Map(), steps: new Set() }
-    this.#slots.set(chunk, slot)
-    return slot
+    return this.#slots.getOrInsertComputed(chunk, () => ({ files: new Map(), steps: new Set() }))
   }
 
   #dropIfEmpty(chunk: number): void {

@@ -113,8 +113,7 @@ export class JobWindow {
     const cached = this.#inputs.get(chunk)
     if (cached !== undefined) return cached
     const { signal } = this
-    const load =
-      this.#loads.get(chunk) ??
+    const load = this.#loads.getOrInsertComputed(chunk, () =>
       this.#load(chunk, signal)
         .catch((error: unknown) => {
           const failure = errorView(asNightshiftError(error))
@@ -124,7 +123,7 @@ export class JobWindow {
         .finally(() => {
           if (this.#loads.get(chunk) === load) this.#loads.delete(chunk)
         })
-    this.#loads.set(chunk, load)
+    )
     return await load
   }
 

@@ -51,8 +51,7 @@ export class JobContentLocks {
 
   /** Locks blobs for the duration of a job step. */
   openStep(jobId: string, blobs: ChunkStore): StepContent {
-    const steps = this.#steps.get(jobId) ?? new Set()
-    this.#steps.set(jobId, steps)
+    const steps = this.#steps.getOrInsertComputed(jobId, () => new Set())
     const step: StepContent = new StepContent(blobs, this.#locks, handedOn => {
       const hashes = handedOn ?? this.#locks.lockedBy(step)
       // no grace period if the job has ended
@@ -135,8 +134,7 @@ export class JobContentLocks {
     for (const used of this.#liveSets) used.add(sha256)
     const now = this.#clock.now()
     this.#noteChange()
-    const expiries = this.#expiries.get(jobId) ?? new Map<string, number>()
-    this.#expiries.set(jobId, expiries)
+    const expiries = this.#expiries.getOrInsertComputed(jobId, () => new Map<string, number>())
     const isKnown = expiries.delete(sha256)
     expiries.set(sha256, now + LOCK_MS)
     if (!isKnown && expiries.size % LOCKS_PER_EVICTION === 0) evictLocks(expiries, now)

@@ -14,8 +14,7 @@ import { imageParts } from '../../../model/machine.ts'
 export function contentOfLeases(state: CoordinatorState): (worker: string, sha256: string) => boolean {
   const ofApps = new WeakMap<JobSpec, ReadonlySet<string>>()
   const isOfApp = (spec: JobSpec, sha256: string): boolean => {
-    const known = ofApps.get(spec) ?? appContent(spec)
-    ofApps.set(spec, known)
+    const known = ofApps.getOrInsertComputed(spec, () => appContent(spec))
     return known.has(sha256)
   }
   return (worker, sha256) => {

@@ -49,8 +49,7 @@ const HASHES = new WeakMap<readonly Hashed[], ReadonlySet<string>>()
 /** Membership test with a cached index. The list must be immutable. */
 export function includesHash(files: readonly Hashed[], sha256: string): boolean {
   if (files.length <= MAX_LINEAR_SCAN) return files.some(file => file.sha256 === sha256)
-  const hashes = HASHES.get(files) ?? new Set(files.map(file => file.sha256))
-  HASHES.set(files, hashes)
+  const hashes = HASHES.getOrInsertComputed(files, () => new Set(files.map(file => file.sha256)))
   return hashes.has(sha256)
 }
 

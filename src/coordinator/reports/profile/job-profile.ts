@@ -137,8 +137,6 @@ export class JobProfile {
   }
 
   #indexOf(worker: string): number {
-    let index = this.#workerIndexes.get(worker)
-    if (index === undefined) this.#workerIndexes.set(worker, (index = this.workers.push(worker) - 1))
-    return index
+    return this.#workerIndexes.getOrInsertComputed(worker, () => this.workers.push(worker) - 1)
   }
 }

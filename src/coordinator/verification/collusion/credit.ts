@@ -196,9 +196,7 @@ export function handedAroundOf(state: CoordinatorState, job: Job): (chunk: Chunk
   const known = new Map<Chunk, boolean>()
   return chunk => {
     if (!wasHandedAround(chunk)) return false
-    const isSo = known.get(chunk) ?? areLendersLeftOut(state, job, chunk)
-    known.set(chunk, isSo)
-    return isSo
+    return known.getOrInsertComputed(chunk, () => areLendersLeftOut(state, job, chunk))
   }
 }
 

@@ -50,9 +50,8 @@ function classesOf({ state, now }: Turn, job: Job): readonly NumericClass[] {
     if (offer === undefined || offer.numericClass === '' || mismatches(job.needs, offer).length > 0) continue
     if (trustObstacle(state, job, peer, now) !== undefined) continue
     const name = machineClassOf(job, offer.numericClass)
-    const members = classes.get(name) ?? []
+    const members = classes.getOrInsert(name, [])
     members.push(worker)
-    classes.set(name, members)
   }
   return [...classes].sort(([, a], [, b]) => independentAmong(b) - independentAmong(a))
 }

@@ -92,7 +92,7 @@ export function expectHosts({ state, now }: Turn, { record, needs }: Job): void 
     connected &&
     !isOwnOrAllowlisted(state, peer) &&
     now - Math.max(connectedAt, state.responsiveSince) >= RECONNECT_GRACE_MS
-  if ([...state.workers.values()].some(isLongHere)) return
+  if (state.workers.values().some(isLongHere)) return
   const [last] = [...state.jobs.values()]
     .filter(other => other.needs.platform === needs.platform && other.record.user === record.user)
     .flatMap(other => (other.record.mostHosts === undefined ? [] : other.record))

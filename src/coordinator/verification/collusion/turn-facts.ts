@@ -65,11 +65,8 @@ const factsOfTurns = new WeakMap<Turn, Map<Job, Facts>>()
 
 export function factsOf(turn: Turn, job: Job): Facts {
   if (isLargePool(turn.state)) return poolFact(turn.state, job, factsOf, () => newFacts(turn, job))
-  const ofJobs = factsOfTurns.get(turn) ?? new Map<Job, Facts>()
-  factsOfTurns.set(turn, ofJobs)
-  const facts = ofJobs.get(job) ?? newFacts(turn, job)
-  ofJobs.set(job, facts)
-  return facts
+  const ofJobs = factsOfTurns.getOrInsertComputed(turn, () => new Map<Job, Facts>())
+  return ofJobs.getOrInsertComputed(job, () => newFacts(turn, job))
 }
 
 function newFacts(turn: Turn, job: Job): Facts {

@@ -1,6 +1,5 @@
 import { isAtParallelLimit, pendingChunks } from '../../scheduling/work-left.ts'
 import { type Reason, reason } from '../../../model/reasons.ts'
-import { fromHex } from '../../../util/hex.ts'
 import { merkleRoot } from '../../../util/merkle-tree.ts'
 import { canRunReference } from '../local-checks.ts'
 import {
@@ -163,11 +162,11 @@ function closeBatch(turn: Turn, job: Job, worker: string, members: readonly Memb
 }
 
 function hasOpenAudit(job: Job, worker: string): boolean {
-  return [...job.live.batches.values()].some(batch => batch.worker === worker && !batch.isExempt)
+  return job.live.batches.values().some(batch => batch.worker === worker && !batch.isExempt)
 }
 
 function hashOf({ commitment }: Attempt): Uint8Array {
-  return fromHex(commitment?.hash ?? '')
+  return Uint8Array.fromHex(commitment?.hash ?? '')
 }
 
 /**
@@ -243,9 +242,7 @@ function awaitsEarlierAudits({ state, now }: Turn, job: Job, { line }: Batch, re
 /** `contradictedSince`, cached per turn because it scans the open chunks of all jobs. */
 function contradictedIn({ state, contradicted }: Turn, job: Job): ReadonlyMap<string, number> {
   const key = `${job.record.user} ${job.appClass}`
-  const since = contradicted.get(key) ?? contradictedSince(state, job)
-  contradicted.set(key, since)
-  return since
+  return contradicted.getOrInsertComputed(key, () => contradictedSince(state, job))
 }
 
 /**
@@ -286,7 +283,7 @@ const HELD_UP = reason(
 
 export function whyBatchesWait({ now }: Turn, job: Job): Reason | undefined {
   const hasWaited = ({ line, heldSince }: Batch): boolean => now - (line?.passedAt ?? heldSince ?? now) >= GRACE_MS
-  return [...job.live.batches.values()].some(hasWaited) ? HELD_UP : undefined
+  return job.live.batches.values().some(hasWaited) ? HELD_UP : undefined
 }
 
 /** Per-file throughput of a slow home uplink with four parallel transfers. */
@@ -448,7 +445,7 @@ export function discloseDraw(turn: Turn, job: Job, batch: Batch): void {
   turn.send(worker, {
     draw: {
       jobId: record.id,
-      merkleRoot: Uint8Array.from(merkleRoot(draw.results.map(([, , commitment]) => fromHex(commitment)))),
+      merkleRoot: Uint8Array.from(merkleRoot(draw.results.map(([, , commitment]) => Uint8Array.fromHex(commitment)))),
       lots: draw.results.map(([chunk, epoch]) => auditSecretOf(record.seed, { jobId: record.id, chunk, epoch })),
       drawn: [...draw.drawn]
     }

@@ -1,6 +1,5 @@
 import { reason } from '../../../model/reasons.ts'
 import type { Commit } from '../../../protocol/control.ts'
-import { fromHex, hex } from '../../../util/hex.ts'
 import { merkleRoot } from '../../../util/merkle-tree.ts'
 import {
   type Attempt,
@@ -39,7 +38,7 @@ export function onCommit(turn: Turn, worker: string, commit: Commit): void {
   const { job, chunk, attempt } = found
   if (attempt.state === 'LEASED' || attempt.state === 'RUNNING') {
     if (recallIfUnwanted(turn, found)) return
-    noteCommit(turn, found, hex(commit.commitment))
+    noteCommit(turn, found, commit.commitment.toHex())
     turn.saveChunk(job, chunk)
   } else if (
     attempt.state === 'COMMITTED' &&
@@ -181,7 +180,7 @@ export function sendRevealRequests(turn: Turn): void {
       const items = all.slice(from, from + MAX_REVEALS_PER_REQUEST)
       turn.send(worker, {
         revealRequest: {
-          merkleRoot: Uint8Array.from(merkleRoot(items.map(item => fromHex(item.commitment)))),
+          merkleRoot: Uint8Array.from(merkleRoot(items.map(item => Uint8Array.fromHex(item.commitment)))),
           attempts: items.map(({ jobId, chunk, epoch }) => ({ jobId, chunk, epoch })),
           drawFollows
         }

@@ -4,7 +4,6 @@ import { comparePaths } from '../../../model/paths.ts'
 import { reason } from '../../../model/reasons.ts'
 import type { AttemptId } from '../../../model/task.ts'
 import type { Reveal } from '../../../protocol/control.ts'
-import { fromHex, hex } from '../../../util/hex.ts'
 import { attestationIsValid, opensCommitment } from '../../../verification/commitment.ts'
 import {
   attemptsIn,
@@ -37,7 +36,7 @@ export function onReveal(turn: Turn, worker: string, reveal: Reveal): void {
   const files = reveal.files.map(file => ({
     path: file.path,
     size: file.content?.size ?? 0,
-    sha256: hex(file.content?.sha256 ?? new Uint8Array())
+    sha256: (file.content?.sha256 ?? new Uint8Array()).toHex()
   }))
   // the hash ignores order, so a worker-chosen order must not reach the assembler
   files.sort((a, b) => comparePaths(a.path, b.path))
@@ -53,7 +52,7 @@ export function onReveal(turn: Turn, worker: string, reveal: Reveal): void {
   if (revealedAttempts(chunk).length === 0) job.live.drawnVerifiers.delete(chunk.index)
   // it could also collect checks with a decoy result that it later withdraws
   if (attempt.isCheck !== true && !firstResults(chunk).some(({ result }) => result.value === value)) demoteChecks(chunk)
-  revealAttempt(attempt, idOf(found), { value, files, attestation: hex(reveal.attestation) })
+  revealAttempt(attempt, idOf(found), { value, files, attestation: reveal.attestation.toHex() })
   closeAdoption(chunk)
   drawTrustedResult(turn, found)
   turn.saveChunk(job, chunk)
@@ -93,13 +92,13 @@ function revealProblem(
   const { exitCode, resultHash: shown, nonce, attestation } = reveal
   const { commitment, worker } = found.attempt
   if (exitCode !== 0) return `it revealed the result of a run that ended with code ${exitCode}`
-  const matchesHash = value === hex(shown)
+  const matchesHash = value === shown.toHex()
   if (commitment.hash === '') return matchesHash ? undefined : 'its files are not those of the result it named'
-  if (!matchesHash || !opensCommitment(fromHex(commitment.hash), idOf(found), worker, shown, nonce))
+  if (!matchesHash || !opensCommitment(Uint8Array.fromHex(commitment.hash), idOf(found), worker, shown, nonce))
     return 'what it revealed is not what it had committed to'
   // immediate reveals are unsigned, and may arrive after a commitment that was sent as a fallback
   if (skipsCommitment(found.attempt)) return undefined
-  return attestationIsValid(attestationOf(state.self, found, { value, exitCode }), hex(attestation), state.signer)
+  return attestationIsValid(attestationOf(state.self, found, { value, exitCode }), attestation.toHex(), state.signer)
     ? undefined
     : 'it did not sign for what it was given to run and what it revealed'
 }

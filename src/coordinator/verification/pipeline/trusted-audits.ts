@@ -1,7 +1,6 @@
 import { type AttemptContext, idOf, type Job } from '../../job-state.ts'
 import type { CoordinatorState } from '../../state.ts'
 import type { Turn } from '../../turn.ts'
-import { fromHex } from '../../../util/hex.ts'
 import { attemptPolicy } from '../attempt-policy.ts'
 import { chunkNumericClass, isVerifiable } from '../comparability.ts'
 import { canRunReference } from '../local-checks.ts'
@@ -30,7 +29,7 @@ export function drawTrustedResult(turn: Turn, found: AttemptContext): void {
   )
     return
   const isDrawn =
-    isAuditedThoughTrusted(auditSecretOf(job.record.seed, idOf(found)), fromHex(attempt.commitment.hash)) &&
+    isAuditedThoughTrusted(auditSecretOf(job.record.seed, idOf(found)), Uint8Array.fromHex(attempt.commitment.hash)) &&
     !(turn.state.ownMachines.has(attempt.worker) && isOwnBacklogFull(turn.state, job))
   if (!isDrawn && !mustBeChecked(job, chunk, attempt.result?.files)) return
   attempt.commitment.auditBy = 'trusted'

@@ -1,6 +1,6 @@
 import { Text } from '@mantine/core'
 import { checkRows } from '../../../model/coverage.ts'
-import type { JobView } from '../../../model/job.ts'
+import type { JobView } from '../../../model/job-view.ts'
 import { count, countOf } from '../../format.ts'
 import { DataTable } from '../../parts/data-table.tsx'
 import { sentence } from '../../parts/states.tsx'

@@ -8,7 +8,7 @@ import { Facts, Section, TitledTable } from '../../parts/shell.tsx'
 import { LogBox, QueryView, sentence } from '../../parts/states.tsx'
 import { byc, count, countOf, duration, hasEnded, moment, short, shortId } from '../../format.ts'
 import { historyText } from '../../../model/job-history.ts'
-import type { JobView } from '../../../model/job.ts'
+import type { JobView } from '../../../model/job-view.ts'
 
 /** A job's definition, verification, and time and cost breakdown. */
 export function JobDetails({ job }: { job: ListedJob }) {

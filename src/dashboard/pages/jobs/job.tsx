@@ -34,10 +34,10 @@ import { ResultsPanel } from './results.tsx'
 import { Stages } from './stages.tsx'
 import { JobTasks } from './task-list.tsx'
 import { Timeline } from './timeline.tsx'
-import { SteeringButtons } from './settings.tsx'
+import { EndingButtons, SteeringButtons } from './settings.tsx'
 import { reuseLines } from '../../../model/reuse.ts'
 import { ChecksPanel } from './checks.tsx'
-import type { JobView } from '../../../model/job.ts'
+import type { JobView } from '../../../model/job-view.ts'
 
 export function JobPage({ id }: { id: string }) {
   const query = useApiQuery<{ job: ListedJob }>(`/v1/computing/jobs/${encodeURIComponent(id)}`)
@@ -212,6 +212,10 @@ function JobNotices({ job }: { job: ListedJob }) {
 function Actions({ job }: { job: ListedJob }) {
   const [, go] = useLocation()
   const path = `/v1/computing/jobs/${job.id}`
+  const remove = async (): Promise<void> => {
+    if (!confirm(`Delete ${job.name} and its results? This cannot be undone.`)) return
+    if ((await act('DELETE', path, 'The job was deleted')) !== undefined) go('/jobs')
+  }
   return (
     <>
       {job.run === null && (
@@ -220,6 +224,7 @@ function Actions({ job }: { job: ListedJob }) {
         </Button>
       )}
       {isRunning(job) && <SteeringButtons job={job} />}
+      {isRunning(job) && job.run?.open !== undefined && <EndingButtons job={job} />}
       {isRunning(job) && (
         <Button
           variant="default"
@@ -242,15 +247,7 @@ function Actions({ job }: { job: ListedJob }) {
             {job.run !== null && job.run.isCommandJob !== true && (
               <Menu.Item onClick={() => go(`/new?like=${job.id}&reuse`)}>Run again, reusing results</Menu.Item>
             )}
-            <Menu.Item
-              color="red"
-              leftSection={<Trash2 size={15} />}
-              onClick={() =>
-                void act('DELETE', path, 'The job was deleted').then(isDone => {
-                  if (isDone) go('/jobs')
-                })
-              }
-            >
+            <Menu.Item color="red" leftSection={<Trash2 size={15} />} onClick={() => void remove()}>
               Delete with its results
             </Menu.Item>
           </Menu.Dropdown>

@@ -61,6 +61,31 @@ export function SteeringButtons({ job }: { job: ListedJob }) {
   )
 }
 
+/** The two ways in which an open job ends with an output. */
+export function EndingButtons({ job }: { job: ListedJob }) {
+  const end = (action: string, question: string, done: string): void => {
+    if (confirm(question)) void act('POST', `/v1/computing/jobs/${job.id}/${action}`, done)
+  }
+  return (
+    <>
+      {job.run?.open?.isClosed === false && (
+        <Button
+          variant="default"
+          onClick={() => end('close', 'Take no more chunks, and complete the others?', 'The job is closed')}
+        >
+          Close
+        </Button>
+      )}
+      <Button
+        variant="default"
+        onClick={() => end('finish', 'Start nothing new, and complete with what is computed?', 'The job is finishing')}
+      >
+        Finish
+      </Button>
+    </>
+  )
+}
+
 function Update({ job, onDone }: { job: ListedJob; onDone: () => void }) {
   const [changes, setChanges] = useState<Values>({})
   const send = async (): Promise<void> => {

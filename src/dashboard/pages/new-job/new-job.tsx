@@ -141,7 +141,7 @@ function JobForm({ apps, engines, templates, first }: JobFormProps) {
         title="New job"
         commands={{ 'This job as a command': commandOf(draft, input.files), 'As JSON': JSON.stringify(body) }}
       />
-      <Form onSend={() => void submit(true)}>
+      <Form onSend={async button => await submit(button !== 'draft')}>
         <div className="two">
           <Stack gap="lg">
             <Panel title="What to run">
@@ -244,7 +244,7 @@ function JobForm({ apps, engines, templates, first }: JobFormProps) {
                   <Button type="submit" leftSection={<Play size={16} />} disabled={!isReady} loading={isStarting}>
                     Start
                   </Button>
-                  <Button variant="default" disabled={!isReady} onClick={() => void submit(false)}>
+                  <Button type="submit" name="draft" variant="default" disabled={!isReady}>
                     Save as draft
                   </Button>
                 </Group>

@@ -57,7 +57,7 @@ function Plan(plan: JobPlan) {
       {reuse !== undefined && <MutedText>{reuseLines(reuse).map(sentence).join(' ')}</MutedText>}
       {warnings !== undefined && <MutedText>{warnings.map(sentence).join(' ')}</MutedText>}
       <MutedText>{verdictOf(plan)}</MutedText>
-      {browserTabs !== undefined && <MutedText>{sentence(tabSupportText(browserTabs))}</MutedText>}
+      <MutedText>{sentence(tabSupportText(browserTabs))}</MutedText>
     </>
   )
 }

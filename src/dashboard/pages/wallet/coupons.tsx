@@ -1,4 +1,4 @@
-import { Button, Group, NumberInput, Stack, TextInput } from '@mantine/core'
+import { Button, Group, Stack, TextInput } from '@mantine/core'
 import { Ticket } from 'lucide-react'
 import { useState } from 'react'
 import type { CouponView } from '../../../api/routes/wallet.ts'
@@ -10,6 +10,8 @@ import { DataTable } from '../../parts/data-table.tsx'
 import { Panel } from '../../parts/shell.tsx'
 import { QueryView, MutedText } from '../../parts/states.tsx'
 import { byc, moment } from '../../format.ts'
+import { decimalText } from '../../number-text.ts'
+import { NumberField } from '../../parts/number-field.tsx'
 import { Form } from '../../parts/form.tsx'
 
 export function RedeemButton() {
@@ -46,10 +48,10 @@ function Redeem({ onDone }: { onDone: () => void }) {
 /** Coupon management for administrators. A code is shown only once. */
 export function CouponsPanel() {
   const coupons = useApiQuery<{ coupons: readonly CouponView[] }>('/v1/wallet/coupons')
-  const [amount, setAmount] = useState<number | string>(100)
+  const [amount, setAmount] = useState<number | undefined>(100)
   const [code, setCode] = useState<string>()
   const make = async (): Promise<void> => {
-    const made = await act<{ code: string }>('POST', '/v1/wallet/coupons', '', { amount: String(amount) })
+    const made = await act<{ code: string }>('POST', '/v1/wallet/coupons', '', { amount: decimalText(amount ?? 0) })
     setCode(made?.code)
   }
   return (
@@ -58,8 +60,8 @@ export function CouponsPanel() {
         <MutedText>A coupon gives new ByteChips to the first person who redeems it here.</MutedText>
         <Form onSend={make}>
           <Group align="flex-end">
-            <NumberInput label="ByteChips" min={1} value={amount} onChange={setAmount} w={160} />
-            <Button type="submit" variant="default" disabled={amount === ''}>
+            <NumberField label="ByteChips" isRequired min={1} value={amount} onChange={setAmount} w={160} />
+            <Button type="submit" variant="default">
               Create a coupon
             </Button>
           </Group>

@@ -7,6 +7,7 @@ import { QueryView, MutedText } from '../../parts/states.tsx'
 import { saveOwnerSettings, type Schedule, useOwnerSettings } from './settings.ts'
 
 const HOURS = Array.from({ length: 24 }, (_, hour) => hour)
+const WHOLE_HOURS = /^\d\d:00-\d\d:00$/
 type Week = readonly (readonly boolean[])[]
 
 const week = (isOn: (day: number, hour: number) => boolean): Week =>
@@ -15,8 +16,7 @@ const week = (isOn: (day: number, hour: number) => boolean): Week =>
 const PATTERNS: Readonly<Record<string, Week>> = {
   Always: week(() => true),
   'At night': week((_, hour) => hour >= 22 || hour < 6),
-  'Nights and weekends': week((day, hour) => day >= 5 || hour >= 19 || hour < 7),
-  Never: week(() => false)
+  'Nights and weekends': week((day, hour) => day >= 5 || hour >= 19 || hour < 7)
 }
 
 /** Editor for the worker's weekly schedule. */
@@ -34,14 +34,19 @@ export function WorkerHoursPage() {
       />
       <Panel>
         <QueryView of={answer}>
-          {({ rules }) => <Painter key={JSON.stringify(rules.schedule)} first={weekOf(rules.schedule)} />}
+          {({ rules }) => <Painter key={JSON.stringify(rules.schedule)} saved={rules.schedule} />}
         </QueryView>
       </Panel>
     </>
   )
 }
 
-function Painter({ first }: { first: Week }) {
+function Painter({ saved }: { saved: Schedule }) {
+  const first = weekOf(saved)
+  const timeZone = saved?.timeZone ?? 'local'
+  const partialSpan = Object.values(saved?.hours ?? {})
+    .flat()
+    .find(span => !WHOLE_HOURS.test(span))
   const [hours, setHours] = useState(first)
   /** the value painted while dragging */
   const [brush, setBrush] = useState<boolean>()
@@ -55,6 +60,7 @@ function Painter({ first }: { first: Week }) {
     document.getElementById(next)?.focus()
   }
   const isChanged = JSON.stringify(hours) !== JSON.stringify(first)
+  const isEmpty = !hours.flat().includes(true)
   return (
     <div onPointerUp={() => setBrush(undefined)} onPointerLeave={() => setBrush(undefined)}>
       <Group mb="md" gap="xs">
@@ -106,15 +112,23 @@ function Painter({ first }: { first: Week }) {
       </div>
       <Group mt="lg">
         <Button
-          disabled={!isChanged}
-          onClick={() => void saveOwnerSettings({ schedule: scheduleOfWeek(hours) }, 'Schedule saved')}
+          disabled={!isChanged || isEmpty || partialSpan !== undefined}
+          onClick={() => void saveOwnerSettings({ schedule: scheduleOfWeek(hours, timeZone) }, 'Schedule saved')}
         >
           Save schedule
         </Button>
         <MutedText>
-          {hours.flat().filter(Boolean).length} of 168 hours a week, in the time zone of this machine
+          {hours.flat().filter(Boolean).length} of 168 hours a week, in{' '}
+          {timeZone === 'local' ? 'the time zone of this machine' : timeZone}
         </MutedText>
       </Group>
+      {isEmpty && <MutedText>Select at least one hour. To stop lending, pause the worker.</MutedText>}
+      {partialSpan !== undefined && (
+        <MutedText>
+          Your schedule has {partialSpan}, and this grid holds only whole hours. Change it with "nightshift config set
+          schedule".
+        </MutedText>
+      )}
     </div>
   )
 }
@@ -144,7 +158,7 @@ export function weekOf(schedule: Schedule): Week {
 }
 
 /** Converts an hourly grid to a schedule; null means always. */
-export function scheduleOfWeek(hours: Week): Schedule {
+export function scheduleOfWeek(hours: Week, timeZone = 'local'): Schedule {
   if (hours.every(row => row.every(Boolean))) return null
   const two = (hour: number): string => `${String(hour).padStart(2, '0')}:00`
   const spansOf = (row: readonly boolean[]): string[] =>
@@ -153,5 +167,5 @@ export function scheduleOfWeek(hours: Week): Schedule {
       const end = row.findIndex((it, later) => later > hour && !it)
       return [`${two(hour)}-${two(end < 0 ? 24 : end)}`]
     })
-  return { timeZone: 'local', hours: Object.fromEntries(WEEKDAYS.map((day, i) => [day, spansOf(hours[i] ?? [])])) }
+  return { timeZone, hours: Object.fromEntries(WEEKDAYS.map((day, i) => [day, spansOf(hours[i] ?? [])])) }
 }

@@ -5,10 +5,10 @@ import { act } from '../../parts/act.ts'
 
 const HOUR_MS = 3_600_000
 
-/** Milliseconds until 07:00 tomorrow. */
+/** Milliseconds until the next 07:00. For someone who is up after midnight, that is tomorrow too. */
 function untilTomorrow(): number {
   const morning = new Date()
-  morning.setDate(morning.getDate() + 1)
+  if (morning.getHours() >= 7) morning.setDate(morning.getDate() + 1)
   morning.setHours(7, 0, 0, 0)
   return morning.getTime() - Date.now()
 }

@@ -16,8 +16,18 @@ const PATH = '/v1/owner/settings'
 
 export const useOwnerSettings = (): UseQueryResult<SettingsResponse> => useApiQuery(PATH)
 
-export async function saveOwnerSettings(changed: OwnerSettings, done: string): Promise<void> {
-  await update(() => changed, done)
+/** Groups of settings whose members change one by one. */
+const GROUPS = ['inUse', 'idle', 'coordinators', 'apps'] as const
+
+/** Applies a change, and keeps whatever it does not name. */
+export function withChange<T extends OwnerSettings | OwnerRules>(settings: T, changed: OwnerSettings): T {
+  const groups = GROUPS.filter(name => name in changed).map(name => [name, { ...settings[name], ...changed[name] }])
+  return { ...settings, ...changed, ...Object.fromEntries(groups) } as T
+}
+
+/** @returns whether they were saved */
+export async function saveOwnerSettings(changed: OwnerSettings, done: string): Promise<boolean> {
+  return await update(() => changed, done)
 }
 
 export async function saveWeight(peer: string, weight: number): Promise<void> {
@@ -25,7 +35,8 @@ export async function saveWeight(peer: string, weight: number): Promise<void> {
 }
 
 /** Reads the settings again, as the owner may have changed others since the page was opened. */
-async function update(change: (settings: OwnerSettings) => OwnerSettings, done: string): Promise<void> {
+async function update(change: (settings: OwnerSettings) => OwnerSettings, done: string): Promise<boolean> {
   const now = await requestApi<SettingsResponse>('GET', PATH).catch(showError)
-  if (now !== undefined) await act('PUT', PATH, done, { ...now.settings, ...change(now.settings) })
+  if (now === undefined) return false
+  return (await act('PUT', PATH, done, withChange(now.settings, change(now.settings)))) !== undefined
 }

@@ -39,7 +39,7 @@ export interface Group {
 export async function joinEach(kind: RegExp, noun: string, assemble: (group: Group) => Promise<void>): Promise<void> {
   const params = paramsOf('ASSEMBLER')
   const results = new Map(chunkResultFiles(selection(params)).map(it => [it.chunk, onlyFile(it, kind, noun)]))
-  if ([...results.values()].every(file => file === undefined))
+  if (results.values().every(file => file === undefined))
     throw new ReportedFailure(`no chunk wrote a ${noun}`, 'check the app, and the parameters "file" and "extension"')
   requireResultsLike(kind, params)
   const files = cuts() ?? [undefined]

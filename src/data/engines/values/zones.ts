@@ -79,8 +79,6 @@ export class TimeZone {
     if (this.#fixedOffset !== undefined) return this.#fixedOffset
     if (this.#slots.size > MAX_CACHED_SLOTS) this.#slots.clear()
     const slot = Math.floor(utc / SLOT_SECONDS)
-    const offset = this.#slots.get(slot) ?? offsetOf(this.#formatter?.format(utc * 1000) ?? 'Z')
-    this.#slots.set(slot, offset)
-    return offset
+    return this.#slots.getOrInsertComputed(slot, () => offsetOf(this.#formatter?.format(utc * 1000) ?? 'Z'))
   }
 }

@@ -31,8 +31,10 @@ export class Prefetcher {
     // The neighbours of a command's input belong to other commands, which may run on other machines.
     if (directory === undefined || this.inputs.isNamed(node.path)) return
     if (isInstalledPath(node.path)) return await this.#packages.follow(directory, node)
-    const prefetch = this.#directories.get(directory) ?? new DirectoryPrefetch(this.#source, this.#tree, directory)
-    this.#directories.set(directory, prefetch)
+    const prefetch = this.#directories.getOrInsertComputed(
+      directory,
+      () => new DirectoryPrefetch(this.#source, this.#tree, directory)
+    )
     await prefetch.follow(node)
   }
 }
