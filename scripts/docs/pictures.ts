@@ -7,7 +7,7 @@ import { join, resolve } from 'node:path'
 import { promisify } from 'node:util'
 import type { Page } from 'playwright-core'
 import sharp from 'sharp'
-import type { JobView } from '../../src/model/job.ts'
+import type { JobView } from '../../src/model/job-view.ts'
 import { openBrowser, openPage, signIn } from '../../test/support/browser.ts'
 import { until } from '../../test/support/command.ts'
 

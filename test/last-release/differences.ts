@@ -19,7 +19,7 @@ interface ScriptChange {
 
 export const DIFFERENCES: readonly Difference[] = [
   {
-    changelog: 'take `maxOutsideRuns` and `resourceLimits` inside `spec`',
+    changelog: '`spec.tries` replaces `maxOutsideRuns`',
     surface: /^coordinator POST \/v1\/computing\/commands.*(body\.(maxOutsideRuns|resourceLimits)|rerun\.replaces\?)/
   },
   {
