@@ -19,6 +19,19 @@ interface ScriptChange {
 
 export const DIFFERENCES: readonly Difference[] = [
   {
+    changelog: 'A new container app is `bitwise`',
+    scripts: [{ name: 'the scaffolds declare how their results are compared', prints: [['"fuzzy"', '"bitwise"']] }]
+  },
+  {
+    changelog: 'A failed command runs once',
+    scripts: [
+      {
+        name: 'a failed command runs twice, and fails the job',
+        upgrade: [['map --joblog', 'map --retries 2 --joblog']]
+      }
+    ]
+  },
+  {
     changelog: '`spec.tries` replaces `maxOutsideRuns`',
     surface: /^coordinator POST \/v1\/computing\/commands.*(body\.(maxOutsideRuns|resourceLimits)|rerun\.replaces\?)/
   },
