@@ -33,7 +33,7 @@ describe.skipIf(!hasBrowser)("the dashboard's forms", () => {
     ['0,05', 0.05]
   ])('save %s as it was typed, key by key', async (text, tolerance) => {
     const client = await findCoordinator(dataDir)
-    const job = await client.run({ app: await pushPython(api, `app-${text.length}`, 'pass\n') })
+    const job = await client.run({ app: await pushPython(api, 'app', 'pass\n') })
     await visit(`/jobs/${job.id}`)
     await button('Change settings').click()
     const field = page.getByRole('dialog').getByLabel('Tolerance')
