@@ -5,6 +5,8 @@ import type { GpuRequest } from './gpu.ts'
 /** The GPUs that a manifest asks for. `gpu_models` and `min_gpu_memory` apply to each of them, and imply one. */
 export function gpuRequestOf({ device_requirements: device }: Manifest): GpuRequest | undefined {
   const { gpu, gpu_models: models = [], min_gpu_memory: minGib = 0 } = device
+  const isChoice = Array.isArray(gpu) && gpu.length > 1 && new Set(gpu).size === gpu.length
+  if (isChoice) return [gpuSelector(gpu, minGib)]
   if (models.length === 0 && minGib === 0) return gpu
   if (Array.isArray(gpu) && gpu.length > 0) return gpu.map(model => gpuSelector([model], minGib))
   const count = typeof gpu === 'number' ? gpu : 1

@@ -1,4 +1,4 @@
-// A job asks for each GPU with a *selector*: parts of model names, of which one must match, and optionally a minimum
+// A job asks for each GPU with a *selector*: model names, of which one must match, and optionally a minimum
 // of memory, as in `A100|H100 >=40GiB`.
 
 /** What selectors are matched against. */
@@ -9,6 +9,8 @@ export interface SelectableGpu {
 }
 
 const MIN_MEMORY = / ?>=(\d+)GiB$/
+/** Error correction takes a sixteenth, so a card that is sold with 24 GB can report 22.5 GiB. */
+const MIN_REPORTED_SHARE = 0.93
 
 /** @param models empty for any model */
 export function gpuSelector(models: readonly string[], minGib = 0): string {
@@ -21,18 +23,22 @@ export function isCompoundSelector(selector: string): boolean {
   return selector.includes('|') || MIN_MEMORY.test(selector)
 }
 
-/** Memory is rounded up to whole GiB, because a card that is sold with 24 GB reports a little less. */
 export function memoryGibOf({ vramMiB = 0 }: SelectableGpu): number {
   return Math.ceil(vramMiB / 1024)
 }
 
 function matcherOf(selector: string): (device: SelectableGpu) => boolean {
   const minGib = Number(MIN_MEMORY.exec(selector)?.[1] ?? 0)
-  const names = selector.replace(MIN_MEMORY, '').toLowerCase().split('|')
-  return device => {
-    const model = device.model.toLowerCase()
-    return memoryGibOf(device) >= minGib && names.some(name => model.includes(name))
+  const names = selector.replace(MIN_MEMORY, '').split('|').map(wordsOf)
+  return ({ model, vramMiB = 0 }) => {
+    const words = wordsOf(model)
+    return vramMiB >= minGib * 1024 * MIN_REPORTED_SHARE && names.some(name => words.includes(name))
   }
+}
+
+/** Each word stands between spaces, so that "A100" is part of "A100-SXM4" but not of "A1000". */
+function wordsOf(name: string): string {
+  return ` ${name.toLowerCase()} `.replaceAll(/[^\p{L}\p{N}]+/gu, ' ')
 }
 
 /** Picks one device for each selector, or a number of any. Undefined when there are not enough. */

@@ -21,17 +21,44 @@ const request = (needs: object) => gpuRequestOf(manifestWith(needs)) ?? 0
 
 it.each([
   [{ min_gpu_memory: 40 }, [A100]],
-  [{ minGpuMemory: '41' }, undefined],
+  [{ minGpuMemory: '48' }, undefined],
   [{ gpu: 2, min_gpu_memory: 24 }, [RTX, A100]],
-  [{ gpu: 3, min_gpu_memory: 16 }, undefined],
+  [{ gpu: 3, min_gpu_memory: 16 }, [T4, RTX, A100]],
+  [{ gpu: 3, min_gpu_memory: 20 }, undefined],
   [{ gpu_models: ['H100', 'a100'] }, [A100]],
   [{ gpu: 2, gpu_models: ['A100', 'T4'] }, [T4, A100]],
   [{ gpu_models: ['T4', '4090'], min_gpu_memory: 20 }, [RTX]],
   [{ gpu: ['T4'], min_gpu_memory: 20 }, undefined],
-  [{ gpu: ['NVIDIA', 'T4'] }, [RTX, T4]],
+  [{ gpu: ['NVIDIA A100-SXM4-40GB', 'NVIDIA GeForce RTX 4090'] }, [RTX]],
+  [{ gpu: ['NVIDIA', 'NVIDIA', 'T4'] }, [A100, RTX, T4]],
+  [{ gpu: ['T4', 'T4'] }, undefined],
   [{ gpu: 0, min_gpu_memory: 80 }, []]
 ])('picks devices for %j', (needs, picked) => {
   expect(pickGpus([T4, RTX, A100], request(needs))).toEqual(picked)
+})
+
+it.each([
+  ['A100', 'NVIDIA RTX A1000 Laptop GPU', false],
+  ['T4', 'NVIDIA T400 4GB', false],
+  ['L4', 'NVIDIA L40S', false],
+  ['H200', 'NVIDIA GH200 480GB', false],
+  ['a100', 'NVIDIA A100 80GB PCIe', true],
+  ['RTX-4090', 'NVIDIA GeForce RTX 4090', true]
+])('matches %s against the whole words of %s', (name, model, isMatch) => {
+  expect(pickGpus([{ model }], request({ gpu_models: [name] })) !== undefined).toBe(isMatch)
+})
+
+it.each([
+  [16, 15_360],
+  [24, 23_028],
+  [48, 46_068]
+])('accepts a card that is sold with %i GB and reports %i MiB', (soldGib, vramMiB) => {
+  expect(pickGpus([{ model: 'any', vramMiB }], request({ min_gpu_memory: soldGib }))).toHaveLength(1)
+})
+
+it('refuses a choice of models that no announcement could hold', () => {
+  const gpu = Array.from({ length: 12 }, (_, i) => `NVIDIA GeForce RTX ${4000 + i}`)
+  expect(() => manifestWith({ gpu })).toThrow(expect.objectContaining({ code: 'NS_E_MANIFEST_INVALID' }))
 })
 
 it('refuses two lists of models', () => {
@@ -58,7 +85,7 @@ it('matches offers by memory and by a choice of models', () => {
 it('gives a task the device that has the memory', async () => {
   const devices = [T4, A100].map((gpu, index) => ({ ...gpu, access: gpuAccess(index) }))
   const pool = new GpuPool(devices, await folder())
-  const lease = await pool.acquire(request({ min_gpu_memory: 16 }), new AbortController().signal)
+  const lease = await pool.acquire(request({ min_gpu_memory: 20 }), new AbortController().signal)
   expect(lease?.devices.map(({ index }) => index)).toEqual([1])
 })
 

@@ -3,6 +3,7 @@ import { hostname } from 'node:os'
 import { delimiter, join, resolve } from 'node:path'
 import { appArmorRestrictsNamespaces } from '../../runtime/sandbox/diagnosis.ts'
 import { detectIsolation } from '../../runtime/sandbox/isolation.ts'
+import { VISIBLE_DEVICES } from '../../model/gpu.ts'
 import { DRAIN_SECONDS } from '../../node/worker-options.ts'
 import { dataDirectory, directoryEnv, homeSharing } from '../../util/paths.ts'
 import { builtProgram } from '../../util/program-files.ts'
@@ -29,6 +30,8 @@ const INHERITED_VARIABLES = [
   TEAM_FOLDERS
 ]
 
+const GPU_CHOICE = new Set<string>(Object.values(VISIBLE_DEVICES))
+
 export async function serviceSpec(
   role: ServiceRole,
   options: readonly string[],
@@ -38,6 +41,8 @@ export async function serviceSpec(
   const inherited = INHERITED_VARIABLES.map(name => [name, process.env[name] ?? ''] as const).filter(
     ([, value]) => value !== ''
   )
+  // An empty one keeps all cards private.
+  const gpuChoice = Object.entries(process.env as Record<string, string>).filter(([name]) => GPU_CHOICE.has(name))
   const hasData = args.some(arg => arg === '--data' || arg.startsWith('--data='))
   return {
     role,
@@ -49,7 +54,7 @@ export async function serviceSpec(
       ...(hasData ? [] : ['--data', resolve(dataDirectory(role))])
     ],
     // The node needs the other nodes' directories too, to hide them from apps.
-    env: { ...directoryEnv(), ...Object.fromEntries(inherited) },
+    env: { ...directoryEnv(), ...Object.fromEntries([...inherited, ...gpuChoice]) },
     host: homeSharing() === 'none' ? undefined : hostname(),
     memoryMax,
     stopSeconds: Math.ceil(DRAIN_SECONDS) + STOP_MARGIN_SECONDS,

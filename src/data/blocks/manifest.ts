@@ -95,8 +95,13 @@ function gather(raw: JsonObject, text: string): JsonObject {
   if (typeof device['gpu_models'] === 'string') device['gpu_models'] = [device['gpu_models']]
   if ([device['gpu'], device['gpu_models']].every(models => Array.isArray(models) && models.length > 0))
     throw new Error('device_requirements: with gpu_models, gpu must be the number of GPUs')
+  if (Array.isArray(device['gpu']) && [...new Set(device['gpu'])].join('|').length > MAX_GPU_NAMES_CHARS)
+    throw new Error(`device_requirements: the names in gpu exceed ${MAX_GPU_NAMES_CHARS} characters; shorten them`)
   return { ...withoutNull(top), platform_config: withoutNull(config), device_requirements: withoutNull(device) }
 }
+
+/** A choice of models travels as one selector, together with its memory. */
+const MAX_GPU_NAMES_CHARS = 240
 
 /** The section under `key`, merged with any of its keys given at the top level. */
 function nested(top: JsonObject, key: string, known: ReadonlyMap<string, string>): JsonObject {

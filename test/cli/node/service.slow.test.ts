@@ -161,6 +161,11 @@ describe.skipIf(process.platform !== 'linux')('nightshift service', () => {
     expect(stdout).not.toContain('hunter2')
   })
 
+  it.each(['1', ''])("keeps its owner's choice of GPUs: %j", async cards => {
+    const { stdout } = await nightshift({ CUDA_VISIBLE_DEVICES: cards }, 'install', '--dry-run', 'worker')
+    expect(stdout).toContain(`Environment="CUDA_VISIBLE_DEVICES=${cards}"`)
+  })
+
   it("hardens only a service that runs none of its owner's commands", async () => {
     const unit = async (files: Record<string, string>, ...args: string[]) =>
       (await nightshift({ NIGHTSHIFT_DATA: await folder(files) }, 'install', '--dry-run', ...args)).stdout
