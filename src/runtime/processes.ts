@@ -29,7 +29,7 @@ export function isAlive(mark: string): boolean {
 /** The kernel's fixed inode number for its first PID namespace. */
 const INITIAL_PID_NAMESPACE = 0xef_ff_ff_fc
 
-/** Empty in the initial namespace, where nodes of all releases clean up after each other. */
+/** Empty in the initial namespace, where all nodes clean up after each other. */
 function namespaceSuffix(): string {
   const inode = orUndefined(() => statSync('/proc/self/ns/pid').ino) ?? INITIAL_PID_NAMESPACE
   return inode === INITIAL_PID_NAMESPACE ? '' : `n${inode}`

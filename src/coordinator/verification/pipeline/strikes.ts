@@ -96,7 +96,7 @@ function limitExcusedResults(turn: Turn, found: AttemptContext, excuse: Excuse, 
   recallUndecided(turn, job, others, ({ worker }) => worker === attempt.worker, LEFT_JOB)
 }
 
-/** Workers of every release know that this code is no fault of the coordinator. */
+/** Workers know that this code is no fault of the coordinator. */
 export const LEFT_JOB = reason('JOB_ENDED', 'the job takes no more results of this worker')
 
 function endWrongAttempt(
