@@ -45,12 +45,12 @@ describe.skipIf(!hasBrowser)("the dashboard's forms", () => {
   })
 
   it('top up once for a double click, and once for a request whose answer was lost', async () => {
-    await api.call('POST', '/v1/auth/users', { id: 'member' })
+    await api.call('POST', '/v1/auth/users', { id: 'member', name: 'member' })
     const key = (await api.call('POST', '/v1/auth/api_key', { name: 'a', userId: 'member' })) as { apiKey: string }
     const balance = async (): Promise<number> =>
       Number(((await api.as(key.apiKey).call('GET', '/v1/wallet/balance')) as { balance: string }).balance)
     const before = await balance()
-    await visit('/users')
+    await visit('/people')
     await button('member').click()
     await button('Top up').dblclick()
     await page.getByText('member got').waitFor()
