@@ -11,6 +11,13 @@ import { FULL } from './full.ts'
 
 const PROGRAM = ['/usr/bin/chromium', '/usr/bin/chromium-browser', '/usr/bin/google-chrome'].find(existsSync)
 
+/** Without background networking Chromium still looks up Google's hosts. These rules also apply to IP addresses. */
+const LOOPBACK_ONLY = [
+  '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost',
+  '--no-proxy-server',
+  '--disable-quic'
+]
+
 /** False where `scripts/prerequisites` could not install one. */
 export const hasBrowser = PROGRAM !== undefined
 
@@ -18,7 +25,11 @@ export async function openBrowser(): Promise<Browser> {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-browser-'))
   const preload = join(dir, 'no-netlink.so')
   await promisify(execFile)('gcc', ['-shared', '-fPIC', '-o', preload, join(import.meta.dirname, 'no-netlink.c')])
-  const browser = await chromium.launch({ executablePath: PROGRAM ?? '', env: { ...process.env, LD_PRELOAD: preload } })
+  const browser = await chromium.launch({
+    executablePath: PROGRAM ?? '',
+    args: LOOPBACK_ONLY,
+    env: { ...process.env, LD_PRELOAD: preload }
+  })
   return browser.on('disconnected', () => rmSync(dir, { recursive: true, force: true }))
 }
 
