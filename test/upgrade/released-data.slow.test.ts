@@ -12,7 +12,7 @@ import { parseByc } from '../../src/model/bytechip.ts'
 
 const WAIT_MS = 300_000
 
-it.each(RELEASES)('nodes go on with the data of release $commit', async ({ commit, format }) => {
+it.each(RELEASES)('nodes go on with the data of release $commit', async ({ commit }) => {
   const { dir, expected } = await unpackFixture(commit)
   const { answers, jobs, peers, apiKey } = expected
   const cli = cliOf(ROOT, dir)
@@ -63,7 +63,8 @@ it.each(RELEASES)('nodes go on with the data of release $commit', async ({ commi
   for (const id of [jobs.finished, jobs.failed]) {
     const { state, chunks, cost, executions, receipt, createdAt } = answers[`job describe ${id} --data coordinator`]
     expect(await api.job(id)).toMatchObject({ state, chunks, cost, executions, receipt, createdAt })
-    expect('removedAt' in (await api.job(id))).toBe(format > 1)
+    // nothing shows that its output was fetched
+    expect(await api.job(id)).not.toHaveProperty('removedAt')
   }
   if (apiKey !== undefined) {
     for (const noun of ['secret', 'template', 'wallet coupon']) await expectSame(`${noun} list --data coordinator`)

@@ -104,7 +104,8 @@ it('decides a result whose batch passed while the result checker awaited the fil
   net.submit(record, 4)
   net.run(100)
   net.addWorker('x', { taskMs: 1e9, slots: 4, withholds: true })
-  net.run(41_000)
+  // the copy ends just before the batch closes
+  net.run(39_800)
   const handle = net.onCoordinator.bind(net)
   const held: CoordinatorEvent[] = []
   net.onCoordinator = event => {
