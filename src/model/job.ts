@@ -2,10 +2,10 @@ import { type Static, Type } from '@sinclair/typebox'
 import { type Block, type BlockKind, type DataLocation, DataLocationSchema, JobParams } from './block.ts'
 import { closed, type FileRef, FileRefSchema } from './files.ts'
 import { LIMITS } from './limits.ts'
-import type { JobView } from './job-view.ts'
 import type { Image } from './machine.ts'
 import type { Advice, Reason } from './reasons.ts'
 import type { BlobRef } from './services.ts'
+import type { JobState } from './states.ts'
 import { type CHANGEABLE_SETTINGS, type JobConfig, JobConfigSchema, type REVISED_SETTINGS } from './job-settings.ts'
 
 export type JobSettings = Partial<Pick<JobConfig, (typeof CHANGEABLE_SETTINGS)[number]>>
@@ -132,7 +132,10 @@ export interface JobWarning extends Advice {
 }
 
 /** The little that lists and pipelines need of a job, which is cheaper than a view. */
-export interface JobSummary extends Pick<JobView, 'user' | 'state' | 'createdAt'> {
+export interface JobSummary {
+  readonly user: string
+  readonly state: JobState
+  readonly createdAt: number
   readonly reason?: Reason | undefined
   readonly endedAt?: number | undefined
   readonly after?: readonly string[] | undefined

@@ -17,14 +17,19 @@ export class BoundedMap<K, V> extends Map<K, V> {
     return this
   }
 
-  /** The inherited one does not call `set`, and so would evict nothing. */
+  // The inherited ones do not call `set`, and so would evict nothing.
+
+  override getOrInsert(key: K, value: V): V {
+    return this.#touch(key, () => value)
+  }
+
   override getOrInsertComputed(key: K, compute: (key: K) => V): V {
+    return this.#touch(key, compute)
+  }
+
+  #touch(key: K, compute: (key: K) => V): V {
     const value = this.has(key) ? (this.get(key) as V) : compute(key)
     this.set(key, value)
     return value
-  }
-
-  override getOrInsert(key: K, value: V): V {
-    return this.getOrInsertComputed(key, () => value)
   }
 }
