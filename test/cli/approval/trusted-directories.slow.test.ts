@@ -285,7 +285,7 @@ it.runIf(process.getuid?.() === 0)('does not scaffold in a directory that anothe
   await mkdir(theirs)
   await chown(theirs, 65534, 65534)
   await expect(scaffoldBlock('app', theirs, { name: 'hello' })).rejects.toMatchObject(refused)
-  const example = await findExample('cutting')
+  const example = await findExample('partitioning')
   await expect(copyExample(TERMINAL, example, join(theirs, 'x'), AbortSignal.abort())).rejects.toMatchObject(refused)
   await scaffoldBlock('app', join(dir, 'mine'), { name: 'mine' })
 })

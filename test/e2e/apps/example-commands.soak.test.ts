@@ -30,7 +30,7 @@ describe('examples without containers', () => {
   it('runs on an existing cluster with bundled or user input', async () => {
     expect((await folder.run(['cluster', 'up', '--workers', '2'])).code).toBe(0)
     try {
-      for (const name of ['simulation', 'logs', 'cutting/time']) {
+      for (const name of ['simulation', 'logs', 'partitioning/time']) {
         const { code, stdout, stderr } = await folder.run(['example', 'run', name])
         expect(stdout, stderr).toContain('the result is right')
         expect(code).toBe(0)
