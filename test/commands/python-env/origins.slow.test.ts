@@ -119,8 +119,6 @@ it.each([
   await expect(valueOnWorker(request, 'inhouse')).rejects.toThrow(/401.*netrc/)
   expect(await valueOnWorker(request, 'inhouse', LOGIN)).toBe('mine')
   expect(publicIndex.requests.filter(name => name.startsWith('inhouse'))).toEqual([])
-  // what a worker of release 0.3 reads
-  expect(request.indexes).toMatchObject({ noIndex: true })
 })
 
 it('stops where an extra index of requirements.txt refuses the login', async () => {

@@ -65,7 +65,8 @@ it('lets rules write where --nightshift-write says, and recommends it', async ()
   expect(refused.stderr).not.toMatch(FLAGS_OF_MAP)
   const { stdout, stderr } = await run(
     'write',
-    `${PLACES} elsewhere --nightshift-write ~/one '../t wo' ~/.cache/tool
+    `rm ~/.cache/tool/x # the cache is the real one, also for a rule that fails
+    ${PLACES} elsewhere --nightshift-write ~/one '../t wo' ~/.cache/tool
     mkdir profile; echo 'nightshift-write: [~/one, ~/t wo, ~/.cache/tool]' >profile/config.yaml
     ${PLACES} elsewhere --profile ./profile
     cat ~/one/x ~/'t wo'/x ~/.cache/tool/x | wc -l`
