@@ -33,11 +33,18 @@ export function publicNameOf(given = ''): string | undefined {
   return Array.from(visibleLine(given)).slice(0, MAX_PUBLIC_NAME_CHARS).join('').trim() || undefined
 }
 
-/** Captures emoji sequences, and the joiners that shape the letters of scripts such as Persian and Sinhala. */
-const KEPT_OR_CONTROL = /(\p{RGI_Emoji}|(?<=[\p{L}\p{M}])[\u200c\u200d])|\p{C}/gv
+/**
+ * Captures emoji sequences, and the joiners that shape the letters of scripts such as Persian and Sinhala. It takes
+ * 50 ms to compile, so it is no literal, which every command would pay for.
+ */
+const KEPT_OR_CONTROL = String.raw`(\p{RGI_Emoji}|(?<=[\p{L}\p{M}])[\u200c\u200d])|\p{C}`
+let keptOrControl: RegExp | undefined
 
 export function visibleLine(text: string): string {
-  return text.replaceAll(/\s+/g, ' ').replaceAll(KEPT_OR_CONTROL, '$1').trim()
+  const line = text.replaceAll(/\s+/g, ' ')
+  if (!/\p{C}/u.test(line)) return line.trim()
+  keptOrControl ??= new RegExp(KEPT_OR_CONTROL, 'gv')
+  return line.replaceAll(keptOrControl, '$1').trim()
 }
 
 /** "Glacier lab (1S63hNAg)". The id is always shown, because anyone can take any name. */
