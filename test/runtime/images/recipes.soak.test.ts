@@ -64,6 +64,40 @@ describe.runIf(hasPackages)('an image made from packages', () => {
     expect(await builder.isBuilt(await recipeWith('six'))).toBe(false)
   })
 
+  it.each(['3.12', '3.15'])('runs Python %s with its wheels, and so does the script', async version => {
+    const app = await folder({
+      '.python-version': `${version}\n`,
+      'requirements.txt': 'numpy==2.5.5\n',
+      'note.py': "import sys\nopen('built-by', 'w').write(sys.version)\n",
+      'image.json': { python: 'requirements.txt', script: { run: 'note.py' } }
+    })
+    const image = await builderIn(join(dir, 'cache')).build((await readRecipe(app)) ?? expect.unreachable())
+    const { root } = await unpacked(image, join(app, 'made'))
+    const run = (...argv: string[]): string =>
+      execFileSync('bwrap', ['--unshare-all', '--ro-bind', root, '/', '--proc', '/proc', '--dev', '/dev', ...argv], {
+        env: { PATH: '/usr/local/bin:/usr/bin:/bin' },
+        encoding: 'utf8'
+      }).trim()
+    const program = 'import ctypes, lzma, numpy, sqlite3, ssl, sys; print(numpy.arange(4).sum(), sys.version)'
+    for (const python of ['python', '/usr/bin/python3']) expect(run(python, '-c', program)).toMatch(`6 ${version}.`)
+    expect(run('numpy-config', '--version')).toBe('2.5.5')
+    expect(await readFile(join(root, 'built-by'), 'utf8')).toMatch(`${version}.`)
+  })
+
+  it('has the same id when its Python is built in another cache', async () => {
+    const recipe = await completeRecipe(dir, { python_version: '3.15' })
+    const first = await builderIn(join(dir, 'cache')).build(recipe)
+    expect((await builderIn(join(dir, 'second-cache')).build(recipe)).id).toBe(first.id)
+  })
+
+  it('is refused with a Python that does not exist', async () => {
+    const building = builderIn(join(dir, 'cache')).build(await completeRecipe(dir, { python_version: '3.99' }))
+    await expect(building).rejects.toMatchObject({
+      code: 'NS_E_IMAGE',
+      remedy: expect.stringContaining('python_version') as string
+    })
+  })
+
   it('is refused with the name of a package that does not exist, and leaves nothing behind', async () => {
     const recipe = await completeRecipe(dir, { debian: ['no-such-package-1'] })
     const cacheDir = join(dir, 'other-cache')

@@ -12,13 +12,15 @@ import { type Image, imageArchitecture, imageBytes, type ImagePart } from '../..
 import { createScratchDirectory } from '../../../fs/scratch-directory.ts'
 import { packArchive } from '../archive.ts'
 import { formatReference, parseReference } from '../references.ts'
+import { CONDA_LAYOUT_VERSION, installCondaPython, openCondaPython, placeCondaPython } from './conda-python.ts'
 import { Apt, type BuildControl } from './debian.ts'
 import { INSTALL_VERSION, installDebian } from './debian-install.ts'
 import { dirState, MODEL_VARIABLES, placeModel } from './models.ts'
 import { installNpm } from './npm.ts'
 import { placePackageFiles } from './package-files.ts'
 import { runOrThrow } from './programs.ts'
-import { RootPython } from './python.ts'
+import { BuildPython } from './python.ts'
+import { choosePython, type PythonChoice } from './python-version.ts'
 import { keyOf, type PackageFile, type Recipe } from './recipe.ts'
 import { finishRoot, ROOT_LAYOUT_VERSION } from './root-filesystem.ts'
 import { ignoreCodes } from '../../../util/fallible.ts'
@@ -51,8 +53,11 @@ interface Step {
 }
 
 const SHELL = ['busybox-static']
-/** Python and the shared libraries that binary wheels expect. */
-const PYTHON = ['python3', 'libstdc++6', 'libgomp1']
+/** The shared libraries that binary wheels expect. */
+const WHEEL_LIBRARIES = ['libstdc++6', 'libgomp1']
+const PYTHON = ['python3', ...WHEEL_LIBRARIES]
+/** Beside another Python: wheels and the standard library also rely on what Debian's depends on. */
+const PYTHON_SUPPORT = [...WHEEL_LIBRARIES, 'zlib1g', 'libexpat1', 'media-types', 'netbase']
 const PIP = ['python3-pip', 'python3-setuptools', 'python3-wheel']
 /**
  * Requirements that reference local files are cached per directory. Otherwise an untrusted recipe could obtain the
@@ -68,7 +73,6 @@ export class ImageBuilder {
   readonly #options: BuilderOptions
   readonly #dir: string
   readonly #apt: Apt
-  #python: Promise<RootPython> | undefined
 
   constructor(options: BuilderOptions) {
     this.#options = options
@@ -121,19 +125,34 @@ export class ImageBuilder {
   }
 
   /** Extracts files from packages into a directory. */
-  async placeFiles(files: readonly PackageFile[], target: string): Promise<void> {
-    const sources = { ...this.#options, apt: this.#apt, python: async () => await this.#ownPython() }
+  async placeFiles(files: readonly PackageFile[], target: string, choice?: PythonChoice): Promise<void> {
+    const sources = { ...this.#options, apt: this.#apt, python: async () => await this.#ownPython(choice) }
     await this.#withWorkDir(async work => await placePackageFiles(files, target, work, sources))
   }
 
   async #steps(recipe: Recipe): Promise<readonly Step[]> {
     const { python, npm, files, models, script, texts, dir } = recipe
     const system = await systemName()
-    const steps = [this.#debianStep(recipe, system)]
+    const usesPython = hasPython(recipe) || script !== undefined
+    const choice = usesPython ? await choosePython(recipe, this.#options.signal) : undefined
+    const conda = choice?.version === undefined ? [] : [CONDA_LAYOUT_VERSION, choice.version]
+    const steps = [this.#debianStep(recipe, system, choice)]
+    // Below Debian's layer, so that a Python which Debian's programs depend on keeps /usr/bin/python3.
+    if (hasPython(recipe) && choice?.version !== undefined)
+      steps.unshift({
+        key: keyOf('conda-python', system, ...conda),
+        make: async root => await placeCondaPython(choice, await this.#condaPython(choice), root, this.#options)
+      })
     if (python !== undefined)
       steps.push({
-        key: keyOf('python', system, texts[python], ...(REFERENCES_LOCAL_FILES.test(texts[python] ?? '') ? [dir] : [])),
-        make: async root => await (await this.#ownPython()).install(join(dir, python), root, this.#options)
+        key: keyOf(
+          'python',
+          system,
+          texts[python],
+          ...(REFERENCES_LOCAL_FILES.test(texts[python] ?? '') ? [dir] : []),
+          ...conda
+        ),
+        make: async root => await (await this.#ownPython(choice)).install(join(dir, python), root, this.#options)
       })
     if (npm.length > 0)
       steps.push({ key: keyOf('npm', system, npm), make: async root => await installNpm(npm, root, this.#options) })
@@ -148,22 +167,25 @@ export class ImageBuilder {
     const scriptInputs = script === undefined ? [] : [script, texts, placed.map(({ key }) => key)]
     if (files.length > 0 || script !== undefined)
       steps.push({
-        key: keyOf('files', system, files, ...scriptInputs),
+        key: keyOf('files', system, files, ...scriptInputs, ...conda),
         make: async root => {
-          await this.placeFiles(files, root)
+          await this.placeFiles(files, root, choice)
           if (script === undefined) return
           for (const step of placed) await this.#unpackLayer(step, root)
-          await this.#runScript({ dir, ...script }, root)
+          await this.#runScript({ dir, ...script }, root, choice)
         }
       })
     return steps
   }
 
-  #debianStep({ debian, python, install }: Recipe, system: string): Step {
-    const wanted = [...(python === undefined ? [] : PYTHON), ...debian]
+  #debianStep(recipe: Recipe, system: string, choice: PythonChoice | undefined): Step {
+    const { debian, install } = recipe
+    const forPython = choice?.version === undefined ? PYTHON : PYTHON_SUPPORT
+    const wanted = [...(hasPython(recipe) ? forPython : []), ...debian]
     const { signal } = this.#options
     if (install === 'full') {
-      const packages = [...new Set([...wanted, ...(python === undefined ? [] : ['python-is-python3'])])].sort()
+      const alias = hasPython(recipe) && forPython === PYTHON ? ['python-is-python3'] : []
+      const packages = [...new Set([...wanted, ...alias])].sort()
       return {
         key: keyOf('debian-full', INSTALL_VERSION, system, packages),
         make: async root => await installDebian(packages, root, { ...this.#options, apt: this.#apt })
@@ -181,29 +203,44 @@ export class ImageBuilder {
 
   async #runScript(
     { dir, run, python }: { readonly dir: string; readonly run: string; readonly python?: string },
-    root: string
+    root: string,
+    choice: PythonChoice | undefined
   ): Promise<void> {
     const { signal, report } = this.#options
-    const own = await this.#ownPython()
+    const own = await this.#ownPython(choice)
     const packages = `${root}.script`
     if (python !== undefined) await own.install(join(dir, python), packages, this.#options)
     report(`running ${run}`)
     await own.run([join(dir, run)], { signal, what: `running ${run}`, cwd: root, packages })
   }
 
-  /** The builder's own Python and pip, of the same version as in the images. */
-  async #ownPython(): Promise<RootPython> {
-    return await (this.#python ??= (async () => {
-      const place = join(this.#dir, `pip-${keyOf(await systemName(), PYTHON, PIP)}`)
-      if ((await stat(place).catch(() => undefined)) === undefined)
-        await this.#withWorkDir(async work => {
-          const root = join(work, 'root')
-          await this.#apt.unpack([...PYTHON, ...PIP], root)
-          // Another process may have created it meanwhile.
-          await rename(root, place).catch(ignoreCodes('ENOTEMPTY', 'EEXIST'))
-        })
-      return await RootPython.open(place)
-    })())
+  /** The builder's own Python and pip, of the same version as in the image. */
+  async #ownPython(choice?: PythonChoice): Promise<BuildPython> {
+    if (choice?.version !== undefined) return openCondaPython(choice, await this.#condaPython(choice))
+    const place = await this.#tool(`pip-${keyOf(await systemName(), PYTHON, PIP)}`, async root => {
+      await this.#apt.unpack([...PYTHON, ...PIP], root)
+    })
+    return await BuildPython.ofDebian(place)
+  }
+
+  async #condaPython(choice: PythonChoice): Promise<string> {
+    const key = keyOf(CONDA_LAYOUT_VERSION, await systemName(), choice.version)
+    return await this.#tool(`python-${key}`, async (root, work) => {
+      await installCondaPython(choice, root, { ...this.#options, debian: await this.#ownPython(), work })
+    })
+  }
+
+  /** Returns a directory of the cache, which `make` creates the first time. */
+  async #tool(name: string, make: (root: string, work: string) => Promise<void>): Promise<string> {
+    const place = join(this.#dir, name)
+    if ((await stat(place).catch(() => undefined)) !== undefined) return place
+    await this.#withWorkDir(async work => {
+      const root = join(work, 'root')
+      await make(root, work)
+      // Another process may have created it meanwhile.
+      await rename(root, place).catch(ignoreCodes('ENOTEMPTY', 'EEXIST'))
+    })
+    return place
   }
 
   async #layer(step: Step): Promise<Layer> {
@@ -255,6 +292,11 @@ export class ImageBuilder {
       await rm(dir, { recursive: true, force: true })
     }
   }
+}
+
+/** Whether the image gets a Python. A script alone needs one only for the build. */
+function hasPython({ python, python_version }: Recipe): boolean {
+  return python !== undefined || python_version !== undefined
 }
 
 /** Packs a directory reproducibly. */

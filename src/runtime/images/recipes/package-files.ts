@@ -8,13 +8,13 @@ import { NightshiftError } from '../../../model/errors.ts'
 import { checkRelativePath } from '../../../model/paths.ts'
 import type { Apt, BuildControl } from './debian.ts'
 import { runOrThrow } from './programs.ts'
-import type { RootPython } from './python.ts'
+import type { BuildPython } from './python.ts'
 import type { PackageFile } from './recipe.ts'
 
 interface Sources extends BuildControl {
   readonly apt: Apt
   /** called only for files from PyPI */
-  readonly python: () => Promise<RootPython>
+  readonly python: () => Promise<BuildPython>
 }
 
 /**

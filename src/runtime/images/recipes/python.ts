@@ -5,62 +5,85 @@ import type { BuildControl } from './debian.ts'
 import { runOrThrow, type StepOptions } from './programs.ts'
 import { libraryDirectories } from './root-filesystem.ts'
 
-/** Where Debian's Python looks for packages. */
-const SITE = 'usr/lib/python3/dist-packages'
+interface Installation {
+  /** for messages */
+  readonly name: string
+  /** starts it on the host */
+  readonly command: readonly [string, ...string[]]
+  readonly env: Readonly<Record<string, string>>
+  /** where it looks for packages in an image, relative to the root */
+  readonly site: string
+  /** its path in an image */
+  readonly executable: string
+}
 
 interface RunOptions extends Omit<StepOptions, 'env'> {
   /** extra packages, as installed by `install` */
   readonly packages?: string
 }
 
-/** Runs Python and pip from an extracted root filesystem, so the host needs neither. */
-export class RootPython {
-  readonly #root: string
-  readonly #loader: string
-  readonly #libraries: string
+/** Runs an image's Python and pip from the build cache, so the host needs neither. */
+export class BuildPython {
+  readonly #installation: Installation
 
-  private constructor(root: string, loader: string, libraries: readonly string[]) {
-    this.#root = root
-    this.#loader = loader
-    this.#libraries = libraries.join(':')
+  constructor(installation: Installation) {
+    this.#installation = installation
   }
 
-  static async open(root: string): Promise<RootPython> {
+  /** Opens the Python in a root filesystem of extracted Debian packages. */
+  static async ofDebian(root: string): Promise<BuildPython> {
     const libraries = await libraryDirectories(root)
-    for (const dir of [join(root, 'lib64'), join(root, 'usr/lib64'), join(root, 'lib'), ...libraries])
-      for (const name of await readdir(dir).catch(() => []))
-        if (/^ld-linux.*\.so\.\d+$/.test(name)) return new RootPython(root, join(dir, name), libraries)
+    for (const dir of [join(root, 'lib64'), join(root, 'usr/lib64'), join(root, 'lib'), ...libraries]) {
+      const loader = (await readdir(dir).catch(() => [])).find(name => /^ld-linux.*\.so\.\d+$/.test(name))
+      if (loader === undefined) continue
+      return new BuildPython({
+        name: "Debian's Python",
+        command: [join(dir, loader), '--library-path', libraries.join(':'), join(root, 'usr/bin/python3')],
+        env: { PYTHONHOME: join(root, 'usr') },
+        site: 'usr/lib/python3/dist-packages',
+        executable: '/usr/bin/python3'
+      })
+    }
     throw new NightshiftError('NS_E_IMAGE', 'the packages of Python have no loader for this machine')
   }
 
   async run(args: readonly string[], { packages, ...options }: RunOptions): Promise<string> {
+    const { command, site } = this.#installation
     const env = {
-      PYTHONHOME: join(this.#root, 'usr'),
-      PYTHONPATH: packages === undefined ? '' : join(packages, SITE),
+      ...this.#installation.env,
+      PYTHONPATH: packages === undefined ? '' : join(packages, site),
       PYTHONDONTWRITEBYTECODE: '1',
+      PYTHONHASHSEED: '0',
       PIP_ROOT_USER_ACTION: 'ignore',
       PIP_DISABLE_PIP_VERSION_CHECK: '1'
     }
-    const python = ['--library-path', this.#libraries, join(this.#root, 'usr/bin/python3')]
     // Python would otherwise import modules from the caller's working directory.
-    return await runOrThrow(this.#loader, [...python, ...args], { cwd: '/', ...options, env })
+    return await runOrThrow(command[0], [...command.slice(1), ...args], { cwd: '/', ...options, env })
   }
 
   /** Installs a requirements file into the root filesystem at `target`. */
   async install(requirements: string, target: string, { signal, report }: BuildControl): Promise<void> {
-    const site = join(target, SITE)
-    await mkdir(site, { recursive: true })
-    report('getting Python packages')
-    await this.run(['-m', 'pip', 'install', '--no-compile', '--prefer-binary', '--target', site, '-r', requirements], {
+    const { name } = this.#installation
+    report(`getting packages for ${name}`)
+    await this.installPackages(['--prefer-binary', '-r', requirements], target, {
       signal,
-      what: 'installing Python packages',
-      remedy: 'correct the requirements; a package without a wheel for this Python may need a compiler',
+      what: `installing packages for ${name}`,
+      remedy:
+        'correct the requirements, or set "python_version" in image.json to the Python that they were pinned for; ' +
+        'a package without a wheel may need a compiler',
       onLine: line => {
         const [, file, size] = /^ *Downloading (\S+).* \(([\d.]+ \wB)\)/.exec(line) ?? []
         if (file !== undefined) report(`getting ${file.split('/').at(-1) ?? file}, ${size ?? ''}`)
       }
     })
-    await moveScripts(join(site, 'bin'), join(target, 'usr/local/bin'))
+  }
+
+  /** Runs `pip install` with these arguments for the root filesystem at `target`. */
+  async installPackages(args: readonly string[], target: string, options: RunOptions): Promise<void> {
+    const site = join(target, this.#installation.site)
+    await mkdir(site, { recursive: true })
+    await this.run(['-m', 'pip', 'install', '--no-compile', '--target', site, ...args], options)
+    await moveScripts(join(site, 'bin'), join(target, 'usr/local/bin'), this.#installation.executable)
   }
 
   /** Downloads one wheel or source distribution and returns its path. */
@@ -78,12 +101,12 @@ export class RootPython {
 }
 
 /** Moves console scripts and rewrites their shebangs, which point at the builder's Python. */
-async function moveScripts(from: string, to: string): Promise<void> {
+async function moveScripts(from: string, to: string, python: string): Promise<void> {
   if ((await stat(from).catch(() => undefined)) === undefined) return
   await mkdir(to, { recursive: true })
   for (const name of await readdir(from)) {
     const text = await readFile(join(from, name), 'latin1')
-    if (/^#!.*python/.test(text)) await writeFile(join(from, name), text.replace(/^.*/, '#!/usr/bin/python3'), 'latin1')
+    if (/^#!.*python/.test(text)) await writeFile(join(from, name), text.replace(/^.*/, `#!${python}`), 'latin1')
     await rename(join(from, name), join(to, name))
   }
   await rm(from, { recursive: true })

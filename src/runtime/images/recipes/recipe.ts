@@ -19,6 +19,10 @@ const DebianName = Type.String({ maxLength: 256, pattern: `^${DEBIAN}$` })
 const NPM = '(@[\\w.~-]+/)?\\w[\\w.~-]*(@[\\w.~^+-]+)?'
 const PYPI = '[A-Za-z0-9][\\w.-]*==[\\w.+!-]+'
 
+export const PYTHON_VERSION = '3\\.\\d{1,2}(?:\\.\\d{1,3})?'
+/** The `python_version` that stands for the Python of the host's distribution. */
+export const DEBIAN_PYTHON = 'debian'
+
 /** Files to extract from a package without installing it. */
 const PackageFileSchema = Type.Object(
   {
@@ -85,6 +89,12 @@ const RecipeSchema = Type.Object(
       })
     ),
     python: Type.Optional(Type.String({ maxLength: 1024, description: 'a requirements file beside this one' })),
+    python_version: Type.Optional(
+      Type.String({
+        pattern: `^(${PYTHON_VERSION}|${DEBIAN_PYTHON})$`,
+        description: 'such as "3.14", or "debian"; default: that of .python-version, or of your python3'
+      })
+    ),
     npm: Type.Array(Type.String({ maxLength: 256, pattern: `^${NPM}$` }), {
       maxItems: 1024,
       default: [],
@@ -147,7 +157,12 @@ export async function completeRecipe(dir: string, given: unknown): Promise<Recip
     throw new NightshiftError(
       'NS_E_IMAGE',
       `${join(dir, RECIPE)}${first?.path ?? ''}: ${first?.message ?? 'is wrong'}`,
-      { remedy: 'correct it; docs/bring-your-own.md describes the format' }
+      {
+        remedy:
+          first?.path === '/python_version'
+            ? 'write a version in quotes, such as "3.14", or "debian"'
+            : 'correct it; docs/bring-your-own.md describes the format'
+      }
     )
   }
   const names = [recipe.python, recipe.script?.run, recipe.script?.python].filter(name => name !== undefined)
@@ -196,7 +211,7 @@ export async function recipeCodeMatcher({ dir, python, script }: Recipe): Promis
 const MAX_TEXT_BYTES = 16 * 1024 ** 2
 
 /** Bounded read, as recipes are read before approval. FIFOs and some zero-size /proc files never end. */
-async function readRegularFile(file: string): Promise<string> {
+export async function readRegularFile(file: string): Promise<string> {
   const info = await stat(file)
   if (!info.isFile() || info.size > MAX_TEXT_BYTES)
     throw new NightshiftError('NS_E_IMAGE', `${file} is not a file, or too large`)
