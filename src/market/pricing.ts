@@ -1,5 +1,6 @@
 import { tariff } from '../model/bytechip.ts'
-import { isCompoundSelector, memoryGibOf, pickGpus } from '../model/gpu-selection.ts'
+import { isCompoundSelector, memoryGibOf, pickGpus, type SelectableGpu } from '../model/gpu-selection.ts'
+import { announcedGpus, gpuCountOf, offeredGpus } from '../model/gpu.ts'
 import type { OfferView, RequirementsView, Isolation } from '../model/machine.ts'
 import { type Reason, reason, type ReasonCode } from '../model/reasons.ts'
 import type { PriceRules } from '../model/owner-rules.ts'
@@ -61,9 +62,17 @@ type Tariffs = Pick<PriceRules, 'core' | 'gib' | 'gpu'>
 /** One ByteChip per hour in units per millisecond. */
 const UNITS_PER_MS = 1000
 
-/** Price of one chunk in units, by the owner's tariffs. */
-export function tariffPrice(needs: RequirementsView, workMs: number, { core, gib, gpu }: Tariffs): bigint {
-  const gpus = Math.max(needs.gpus.length, needs.gpuCount)
+/**
+ * Price of one chunk in units, by the owner's tariffs.
+ * @param devices the machine's GPUs
+ */
+export function tariffPrice(
+  needs: RequirementsView,
+  workMs: number,
+  { core, gib, gpu }: Tariffs,
+  devices: readonly SelectableGpu[] = []
+): bigint {
+  const gpus = gpuCountOf(announcedGpus(needs), devices)
   const perHour =
     core * Math.max(MIN_CORES, needs.minCores) +
     (gib * Math.max(MIN_MEMORY_MIB, needs.minMemoryMiB)) / 1024 +
@@ -124,7 +133,7 @@ function gpuMismatch({ gpus: selectors, gpuCount }: RequirementsView, offer: Off
   if (selectors.length === 0) return undefined
   const isCompound = selectors.some(isCompoundSelector)
   const needed = `needs GPU ${selectors.join(', ')}`
-  const devices = offer.gpus.map((model, index) => ({ model, vramMiB: offer.gpuMemory?.mib[index] }))
+  const devices = offeredGpus(offer)
   if (pickGpus(devices, selectors) !== undefined) return undefined
   const names = isCompound ? devices.map(device => `${device.model} with ${memoryGibOf(device)} GiB`) : offer.gpus
   return `${needed}, offers ${listed(names) || 'none'}`

@@ -2,6 +2,7 @@ import { type Static, Type } from '@sinclair/typebox'
 import { type CheckpointSettings, DEFAULT_CHECKPOINT_INTERVAL_MS, MIN_CHECKPOINT_INTERVAL_MS } from './checkpoint.ts'
 import { NightshiftError } from './errors.ts'
 import { Choice, type FileRef } from './files.ts'
+import { GpuAmount } from './gpu.ts'
 import { LIMITS } from './limits.ts'
 import { MIB } from './units.ts'
 
@@ -36,10 +37,7 @@ export const NetworkSchema = Choice(['none', 'internet', 'egress'])
 export type Network = Static<typeof NetworkSchema>
 
 /** GPUs that an app asks for: a selector for each (see gpu-selection.ts), or a number of any model. */
-export const WantedGpus = Type.Union([
-  Type.Array(Type.String({ maxLength: 256 }), { maxItems: 16 }),
-  Type.Integer({ minimum: 0, maximum: 16 })
-])
+export const WantedGpus = Type.Union([Type.Array(Type.String({ maxLength: 256 }), { maxItems: 16 }), GpuAmount])
 
 /** `true` takes the defaults. */
 const CheckpointConfig = Type.Union([
@@ -96,7 +94,7 @@ export const ManifestSchema = Type.Object(
         gpu: Type.Optional(WantedGpus),
         /** each GPU must be one of these */
         gpu_models: Type.Optional(Type.Array(Type.String({ pattern: '^[^|]{1,28}$' }), { maxItems: 8 })),
-        /** GiB of each GPU */
+        /** GiB of each GPU; a share reserves that much */
         min_gpu_memory: Type.Optional(Type.Number({ minimum: 0, maximum: 65536 }))
       },
       { additionalProperties: true, default: {} }

@@ -1,4 +1,5 @@
 import { type Static, Type } from '@sinclair/typebox'
+import { GpuAmount } from './gpu.ts'
 import { Choice, closed, Count } from './files.ts'
 import { LIMITS } from './limits.ts'
 import type { LostTime } from './lost-time.ts'
@@ -81,8 +82,8 @@ export const CommandJobSpecSchema = Type.Object(
     /** reservation and limit of one command. Default: a slot's share, raised on demand up to the machine */
     memoryMiB: Type.Optional(Type.Number({ exclusiveMinimum: 0 })),
     cores: Type.Optional(Type.Number({ exclusiveMinimum: 0, maximum: 4096 })),
-    /** GPUs that each command has to itself, named in its CUDA_VISIBLE_DEVICES */
-    gpus: Type.Optional(Type.Integer({ minimum: 0, maximum: 16 })),
+    /** GPUs or a share of one for each command, named in its CUDA_VISIBLE_DEVICES */
+    gpus: Type.Optional(GpuAmount),
     priority: Type.Optional(Type.Integer({ minimum: -100, maximum: 100 })),
     /** text in `argv` that is replaced by the slot number */
     slotToken: Type.Optional(Type.String({ minLength: 1, maxLength: 64 })),

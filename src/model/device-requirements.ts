@@ -7,6 +7,7 @@ export function gpuRequestOf({ device_requirements: device }: Manifest): GpuRequ
   const { gpu, gpu_models: models = [], min_gpu_memory: minGib = 0 } = device
   const isChoice = Array.isArray(gpu) && gpu.length > 1 && new Set(gpu).size === gpu.length
   if (isChoice) return [gpuSelector(gpu, minGib)]
+  if (typeof gpu === 'number' && gpu > 0 && gpu < 1) return [gpuSelector(models, minGib, gpu)]
   if (models.length === 0 && minGib === 0) return gpu
   if (Array.isArray(gpu) && gpu.length > 0) return gpu.map(model => gpuSelector([model], minGib))
   const count = typeof gpu === 'number' ? gpu : 1

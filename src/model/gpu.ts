@@ -1,8 +1,58 @@
-/** Model names, one device each, or a number of devices of any model. */
+import { Type } from '@sinclair/typebox'
+import { Value } from '@sinclair/typebox/value'
+import { MIN_GPU_SHARE, pickGpus, type SelectableGpu, sharesOf } from './gpu-selection.ts'
+
+/** Selectors, one device each, or a number of devices of any model. A number below 1 is a share of one device. */
 export type GpuRequest = readonly string[] | number
 
-export function gpuCountOf(request: GpuRequest = 0): number {
-  return typeof request === 'number' ? request : request.length
+export const GPU_AMOUNT_RULE = `a whole number up to 16, or a share of one GPU from ${MIN_GPU_SHARE} to 1`
+
+export const GpuAmount = Type.Union(
+  [Type.Number({ minimum: MIN_GPU_SHARE, exclusiveMaximum: 1 }), Type.Integer({ minimum: 0, maximum: 16 })],
+  { description: `GPUs for each task: ${GPU_AMOUNT_RULE}` }
+)
+
+export function isGpuAmount(value: number): boolean {
+  return Value.Check(GpuAmount, value)
+}
+
+/** Floating-point tolerance for sums of shares. */
+export const SHARE_EPSILON = 1e-6
+
+/** What a job's requirements ask for. */
+export function announcedGpus(needs: { readonly gpus: readonly string[]; readonly gpuCount: number }): GpuRequest {
+  return needs.gpus.length > 0 ? needs.gpus : needs.gpuCount
+}
+
+export function offeredGpus(offer: {
+  readonly gpus: readonly string[]
+  readonly gpuMemory?: { readonly mib: readonly number[] }
+}): readonly SelectableGpu[] {
+  return offer.gpus.map((model, index) => ({ model, vramMiB: offer.gpuMemory?.mib[index] }))
+}
+
+/**
+ * How many GPUs a task takes; a fraction for a share.
+ * @param devices of its machine, on which a share also covers the memory that it reserves
+ */
+export function gpuCountOf(request: GpuRequest = 0, devices: readonly SelectableGpu[] = []): number {
+  return sharesOf(request, pickGpus(devices, request)).reduce((sum, share) => sum + share, 0)
+}
+
+/** How many tasks with this request can run on the devices at a time. */
+export function tasksOnGpus(request: GpuRequest, devices: readonly SelectableGpu[]): number {
+  if (gpuCountOf(request) === 0) return Infinity
+  let [tasks, left] = [0, devices]
+  for (;;) {
+    const picked = pickGpus(left, request)
+    if (picked === undefined) return tasks
+    tasks += tasksPerGpu(Math.max(...sharesOf(request, picked)))
+    left = left.filter(device => !picked.includes(device))
+  }
+}
+
+export function tasksPerGpu(share: number): number {
+  return Math.floor((1 + SHARE_EPSILON) / share)
 }
 
 export interface DeviceNode {

@@ -109,6 +109,7 @@ export const JobViewSchema = Type.Object({
   partitioner: Type.String(),
   assembler: Type.String(),
   priority: Type.Number(),
+  gpus: Type.Optional(number('GPUs for each task; below 1, its share of one')),
   replicas: Type.Optional(count('independent results that must agree, where the job fixed their number')),
   verification: Verification,
   warnings: list(Type.String(), 'what its owner should know'),

@@ -1,4 +1,5 @@
 import { type Static, Type } from '@sinclair/typebox'
+import { GpuAmount } from './gpu.ts'
 import { BYC_PATTERN } from './bytechip.ts'
 import { OkCodes } from './command.ts'
 import { Choice, closed } from './files.ts'
@@ -39,7 +40,7 @@ export const MapParametersSchema = Type.Object(
     okCodes: Type.Optional(OkCodes),
     timeoutS: Positive,
     cores: Positive,
-    gpus: Type.Optional(Type.Integer({ minimum: 0, maximum: 16, description: 'GPUs per command' })),
+    gpus: Type.Optional(GpuAmount),
     memoryGiB: Positive,
     priority: Type.Optional(Type.Integer({ minimum: -100, maximum: 100 })),
     check: Type.Optional(CheckedFilesSchema),

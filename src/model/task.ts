@@ -168,6 +168,8 @@ export interface TaskIo {
   readonly cores?: () => number
   /** reports CPU time used, since no sandbox enforces the core limit exactly */
   readonly onCpu?: (ms: number) => void
+  /** whose task it is: only those of one tenant share a GPU; default: nobody else's */
+  readonly tenant?: string
   /** on host and docker: called when the sandbox has started */
   readonly onStart?: (probe: UsageProbe) => void
   /** called with the start of each stream as it comes, and with its end when the app has ended */

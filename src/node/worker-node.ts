@@ -104,6 +104,7 @@ async function openShared(data: WorkerData, { caches, platforms, post, transport
   const meter = new BandwidthMeter(systemClock, (await readMeasured(dataDir)).bandwidth)
   const admission = new Admission(slots, { ...state.owner.allowance, runShare: runShareOf(state) })
   admission.gpuCount = () => gpus.devices().length
+  gpus.isLent = () => admission.lendsGpus
   const peers = new PeerContent({ transport, mayUpload: () => !hasNoTrafficLeft(state), log })
   opened.add('peer content', peers)
   const beforeResult =

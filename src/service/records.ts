@@ -184,6 +184,8 @@ export interface CommandJobRecord {
   readonly name: string
   readonly createdAt: number
   readonly priority: number
+  /** for each command */
+  gpus?: number
   state: 'RUNNING' | 'COMPLETED' | 'FAILED' | 'CANCELLED'
   endedAt?: number
   total: number

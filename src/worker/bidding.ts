@@ -1,4 +1,6 @@
 import { chargedFor, shareKeyFor } from './billing/accounts.ts'
+import { announcedGpus, tasksOnGpus } from '../model/gpu.ts'
+import { isLendable } from '../model/machine.ts'
 import { stored } from '../kernel/stored.ts'
 import { Limiter } from '../util/limits/limiter.ts'
 import { priceTooHigh, ROUND_MS } from '../market/auction.ts'
@@ -101,7 +103,8 @@ function bidAt(turn: WorkerTurn, peer: string, announce: Announce, price: bigint
   if (why !== undefined) return declineToBid(turn, peer, announce, why)
   const owed = creditProblem(turn, { coordinator: peer, charged, member }, usual > price ? usual : price)
   if (owed !== undefined && !lendsExtraRun(turn, peer, member)) return declineToBid(turn, peer, announce, owed)
-  const slots = slotsFor(turn, peer)
+  const gpus = state.machine.hardware.gpus.filter(isLendable)
+  const slots = Math.min(slotsFor(turn, peer), tasksOnGpus(announcedGpus(needsOf(announce)), gpus))
   const bids = state.coordinators.get(peer)?.bids
   if (bids?.has(jobId) === false)
     turn.effect({ kind: 'expect-task', platform: needsOf(announce).platform, appHash: announce.appHash })

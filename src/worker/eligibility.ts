@@ -1,4 +1,5 @@
 import { mismatches } from '../market/pricing.ts'
+import { announcedGpus, gpuCountOf } from '../model/gpu.ts'
 import { missingTools } from '../model/machine-tools.ts'
 import { isLendable, type RequirementsView, type Isolation } from '../model/machine.ts'
 import { reason, type Reason } from '../model/reasons.ts'
@@ -142,13 +143,14 @@ export function offeredResources(state: WorkerState, coordinator: string) {
 export function resourceFractions({ owner, machine }: WorkerState, needs: AnnouncedRequirements): readonly number[] {
   const { tasks, memoryMiB, cores } = owner.allowance
   const fractionOf = (taken: number, all: number): number => Math.min(1, taken / Math.max(1, all))
+  const gpus = machine.hardware.gpus.filter(isLendable)
   // apps are single-threaded on the other platforms
   const requestsCores = needs.minCores > 0 && ['docker', 'host'].includes(needs.platform)
   return [
     fractionOf(1, tasks),
     fractionOf(Math.max(MIN_APP_MEMORY_MIB, needs.minMemoryMiB), memoryMiB),
     requestsCores ? fractionOf(needs.minCores, cores) : fractionOf(1, tasks),
-    fractionOf(Math.max(needs.gpuCount, needs.gpus.length), machine.hardware.gpus.filter(isLendable).length)
+    fractionOf(gpuCountOf(announcedGpus(needs), gpus), gpus.length)
   ]
 }
 

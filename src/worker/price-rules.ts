@@ -1,6 +1,6 @@
 import { chunkPrice, clampPrice, tariffPrice } from '../market/pricing.ts'
 import { unitsOf } from '../model/bytechip.ts'
-import type { RequirementsView } from '../model/machine.ts'
+import { isLendable, type RequirementsView } from '../model/machine.ts'
 import { DEFAULT_PRICES, type PriceRules } from '../model/owner-rules.ts'
 import type { WorkerState } from './state.ts'
 
@@ -13,9 +13,10 @@ export function priceRules({ config, owner }: WorkerState): PriceRules {
 export function ownPrice(state: WorkerState, needs: RequirementsView, workMs: number): bigint | undefined {
   const rules = priceRules(state)
   if (rules.strategy === 'script') return undefined
+  const gpus = state.machine.hardware.gpus.filter(isLendable)
   return clampToPriceRules(
     rules,
-    rules.strategy === 'level' ? chunkPrice(needs, workMs, rules.level) : tariffPrice(needs, workMs, rules),
+    rules.strategy === 'level' ? chunkPrice(needs, workMs, rules.level) : tariffPrice(needs, workMs, rules, gpus),
     workMs
   )
 }

@@ -33,7 +33,8 @@ import type { Admission, SlotOccupancy, AdmissionPermit } from './owner/admissio
 import { waitForGate } from './owner/wait-for-gate.ts'
 import type { TaskResult } from './state.ts'
 import { checkFiles, failedResult, failureOutsideSandbox, evictionResult } from './task-failures.ts'
-import { gpuCountOf } from '../model/gpu.ts'
+import { announcedGpus, gpuCountOf } from '../model/gpu.ts'
+import type { SelectableGpu } from '../model/gpu-selection.ts'
 import { shareOfLease } from './owner/fair-share.ts'
 import type { CoordinatorPolicy } from './coordinator-policy.ts'
 import { runWithCheckpoints } from '../runtime/checkpoints/checkpointed-run.ts'
@@ -53,7 +54,7 @@ interface TaskServices {
   readonly hook: TaskHook
   readonly bounds: () => TaskBounds
   readonly admission: Admission
-  readonly gpus?: { readonly hasWaitingCommand: boolean }
+  readonly gpus?: { readonly isWantedBack: boolean; devices: () => readonly SelectableGpu[] }
   /** why the owner denies this image, if so */
   readonly unwanted: (image: string) => Reason | undefined
   readonly policyOf: (coordinator: string) => CoordinatorPolicy
@@ -107,7 +108,7 @@ export class TaskRunner {
     this.#pool = new WarmPool({
       slots: admission.slots,
       memoryMiB: () => admission.warmMemoryMiB,
-      isWanted: task => gpuCountOf((task.container ?? task.host)?.gpus) > 0 && services.gpus?.hasWaitingCommand === true
+      isWanted: task => gpuCountOf((task.container ?? task.host)?.gpus) > 0 && services.gpus?.isWantedBack === true
     })
     this.#bundles = new JobBundles(services.blobs, services.bounds, {
       fetch: async (owner, coordinator, ref, signal) => await this.#fetch(owner, coordinator, ref, signal),
@@ -289,7 +290,13 @@ export class TaskRunner {
     const { container, host } = platformSettings(ready, false)
     const { cores, gpus } = container ?? host ?? {}
     const memoryMiB = Math.max(MIN_APP_MEMORY_MIB, limits.memoryMiB)
-    const needs = { platform, memoryMiB, cores, gpus: gpuCountOf(gpus), isWarm: this.#isWarm(ready.task) }
+    const needs = {
+      platform,
+      memoryMiB,
+      cores,
+      gpus: gpuCountOf(gpus, this.#services.gpus?.devices()),
+      isWarm: this.#isWarm(ready.task)
+    }
     const permit = admission.enter({ ...needs, mayPause: true, ...shareOfLease(ready.task) }, signal)
     this.#permits.set(ready.key, permit)
     let unwatch: (() => void) | undefined
@@ -363,6 +370,7 @@ export class TaskRunner {
         gate,
         cores,
         onCpu,
+        tenant: task.member === undefined ? task.coordinator : `${task.coordinator}/${task.member}`,
         imagePart: async (part, until) => await this.#openImagePart(task.coordinator, part, until),
         onLog: (stream, text) => log.add(stream, text),
         collect: async file => {
@@ -453,7 +461,7 @@ function platformSettings(
   { spec: { platform, container, host }, task }: ReadyTask,
   hasOwnerAccess: boolean
 ): { container?: ContainerTask; host?: HostTask } {
-  const gpus = task.announced.gpus.length > 0 ? task.announced.gpus : task.announced.gpuCount
+  const gpus = announcedGpus(task.announced)
   if (platform === 'host' && host !== undefined) return { host: { ...host, ...(gpus === 0 ? {} : { gpus }) } }
   if (platform !== 'docker') return {}
   if (container === undefined) throw new NightshiftError('NS_E_PROTOCOL', 'the task specification names no image')

@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs'
 import * as fc from 'fast-check'
 import { expect, it, onTestFinished } from 'vitest'
 import { resultOfFailure, needsCallerFailure } from '../../src/commands/scheduler/results.ts'
@@ -113,6 +114,14 @@ it.each(['copy', 'unsandboxed-copy'] as const)('stays warm in the view "%s" unti
   expect(await call('++$n')).toEqual(['1'])
   expect(await call('append("new", 1); ++$n')).toEqual(['2', 'new'])
   expect(await call('slurp("new")')).toEqual(['none'])
+})
+
+it('ends an idle process when the owner wants its GPU back', async () => {
+  const { slot, gpus, call } = await openSlot('in-place')
+  slot.adoptGpus((await gpus.acquire(0.5, signal))!)
+  const [pid] = await call('$$')
+  gpus.isLent = () => false
+  await expect.poll(() => existsSync(`/proc/${pid}`), { timeout: 30_000 }).toBe(false)
 })
 
 it('keeps its GPU between requests, and ends the idle process before another task gets it', async () => {

@@ -21,3 +21,13 @@ it("gives a container its own devices and the driver, and keeps the image's sear
   expect(await output(2)).toBe('[0,1] /dev/nvidia0=7 /dev/nvidia1=5 cdi-driver\n')
   expect(await output(0)).toBe('[]\n')
 })
+
+it('gives a container half its memory as shared memory', async () => {
+  const pool = new GpuPool(await new StandInGpus(await folder()).probe(), await folder())
+  const rig = await openRig({ socket: SOCKET ?? 'none', gpus: pool })
+  onTestFinished(rig.close)
+  const image = makeImage([await busyboxLayer()])
+  const script = "df -m /dev/shm | awk 'NR == 2 { print $2 }'"
+  const { log } = await rig.run(image, script, { container: { gpus: 1 }, limits: { memoryMiB: 400 } })
+  expect(log).toBe('200\n')
+})

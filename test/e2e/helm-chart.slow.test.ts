@@ -72,6 +72,13 @@ it('installs, and keeps its credentials through an upgrade', async () => {
   expect(await kubectl('get deployment demo-worker -o jsonpath={.spec.replicas}')).toBe('5')
 })
 
+it("gives a worker's pod half its memory as shared memory", async () => {
+  const { volumes, containers } = (await renderChart('image=nightshift,workers.memoryMiB=8192')).Deployment.spec
+    .template.spec
+  expect(volumes).toContainEqual({ name: 'shm', emptyDir: { medium: 'Memory', sizeLimit: '4096Mi' } })
+  expect(containers[0]?.volumeMounts).toContainEqual({ name: 'shm', mountPath: '/dev/shm' })
+})
+
 it('has pods that the restricted Pod Security Standard admits', async () => {
   const { StatefulSet, Deployment } = await renderChart('image=nightshift')
   const { ScaledJob } = await renderChart(

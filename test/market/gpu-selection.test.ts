@@ -22,6 +22,8 @@ const request = (needs: object) => gpuRequestOf(manifestWith(needs)) ?? 0
 it.each([
   [{ min_gpu_memory: 40 }, [A100]],
   [{ minGpuMemory: '48' }, undefined],
+  [{ gpu: 0.25 }, [T4]],
+  [{ gpu: 0.25, gpu_models: ['T4', '4090'], min_gpu_memory: 20 }, [RTX]],
   [{ gpu: 2, min_gpu_memory: 24 }, [RTX, A100]],
   [{ gpu: 3, min_gpu_memory: 16 }, [T4, RTX, A100]],
   [{ gpu: 3, min_gpu_memory: 20 }, undefined],
@@ -92,4 +94,8 @@ it('gives a task the device that has the memory', async () => {
 it('warns about unknown keys only', () => {
   expect(requirementWarnings(manifestWith({ min_vram: 40 }))).toEqual([expect.stringContaining('"min_vram"')])
   expect(requirementWarnings(manifestWith({ minCpu: 2, memory: 1, gpus: 1, min_gpu_memory: 8 }))).toEqual([])
+})
+
+it.each([1.5, 0.001, -1, 17])('refuses %d GPUs', gpu => {
+  expect(() => manifestWith({ gpu })).toThrow(expect.objectContaining({ code: 'NS_E_MANIFEST_INVALID' }))
 })

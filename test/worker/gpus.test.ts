@@ -30,6 +30,8 @@ it.each([
   [{ gpus: 1 }, [2, 4, 0]],
   [{ gpus: 2 }, [1, 4, 0]],
   [{ gpus: 1, parallel: 100 }, [2, 8, 0]],
+  [{ gpus: 0.6 }, [2, 4, 0]],
+  [{ gpus: 0.1, parallel: 1000 }, [20, 80, 0]],
   [{}, [4, 4, 4]]
 ])('for commands with %j, four slots with 2, 8 and withheld GPUs run %j at a time', (needs, quotas) => {
   const spec = { name: 'test', cwd: '/', env: {}, ...needs }
@@ -38,4 +40,27 @@ it.each([
     return Object.assign(new JobMachine(`${i}`, offerForJob(offer, spec), 0), { state: 'ready', gpus })
   })
   expect(machines.map(machine => slotQuotas(machines, spec, 0).get(machine) ?? 0)).toEqual(quotas)
+})
+
+it.each([
+  [{ gpuCount: 1 }, 2],
+  [{ gpuCount: 2 }, 1],
+  [{ gpus: ['share=0.25'] }, 8],
+  [{ gpus: ['T4 share=0.25'] }, 4],
+  [{ gpus: ['>=8GiB share=0.1'] }, 7],
+  [{}, 16]
+])('for tasks with %j, 16 slots with a T4 and an A100 bid for %i at a time', (needs, slots) => {
+  const bench = new Bench(16)
+  const { state } = bench
+  const gpus = [
+    { model: 'T4', vramMiB: 16 * 1024, driver: '550' },
+    { model: 'A100', vramMiB: 40 * 1024, driver: '550' }
+  ]
+  state.config = { ...state.config, own: new Set([bench.peer]) }
+  Object.assign(state, { offered: { ...state.offered, platforms: [...state.offered.platforms, 'host'] } })
+  state.machine = { ...state.machine, hardware: { ...state.machine.hardware, gpus } }
+  bench.meet()
+  const job = announceOf(JOB)
+  const announce = { ...job, round: 2, requirements: { ...job.requirements, platform: 'host', ...needs } } as Announce
+  expect(bench.say({ announce }).at(-1)?.bid?.slots).toBe(slots)
 })

@@ -34,6 +34,8 @@ _IMPORTS_MAIN = re.compile(rb"""(import|from) +__main__|modules(\[|\.get\()["']_
 _UNPICKLES = re.compile(rb"pickle|(joblib|torch)\.load")
 _IMPORT_LINE = re.compile(rb"^(?:import|from) .*", re.MULTILINE)
 _DEBUGGER = re.compile(r"_*(pydev|debugpy)")
+_GPU_SELECTION = {"CUDA_DEVICE_ORDER", "CUDA_VISIBLE_DEVICES", "HIP_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES"}
+"""A worker sets these to the devices that it has assigned to a call."""
 
 
 class Context(NamedTuple):
@@ -203,12 +205,15 @@ class Caller:
 
     def _process_state(self) -> ProcessState:
         env, main = dict(os.environ), vars(sys.modules["__main__"])
+        changed = {name for name in env | self._env if env.get(name) != self._env.get(name)}
+        if self._options.has_gpus:
+            changed -= _GPU_SELECTION
         has_managers = "multiprocessing.managers" in sys.modules
         return ProcessState(
             cwd=portable_path(os.getcwd(), self._root),
             path=[path if is_installed(path) else portable_path(path, self._root) for path in _search_path()],
             argv=sys.argv,
-            env={name: env.get(name) for name in env | self._env if env.get(name) != self._env.get(name)},
+            env={name: env.get(name) for name in sorted(changed)},
             main={name: main[name] for name in ("__file__", "__package__") if name in main},
             recursion_limit=sys.getrecursionlimit(),
             authkey=bytes(sys.modules["multiprocessing"].current_process().authkey) if has_managers else None,

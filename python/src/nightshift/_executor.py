@@ -20,6 +20,8 @@ from ._pickling import Invocation
 from ._versions import warn_of_untested_python
 
 MAX_WORKERS = 512
+MAX_GPUS = 16
+MIN_GPU_SHARE = 0.01
 MAX_NAME_BYTES = 80
 MIN_CHECKPOINT_INTERVAL_S = 1
 
@@ -37,7 +39,7 @@ class Executor(concurrent.futures.Executor):
         checkpoint: True or an interval in seconds. A call finds the files in CHECKPOINT_DIR again when it restarts.
         cores: CPU cores per call.
         memory: Reservation and limit per call, in bytes or as in "2G".
-        gpus: GPUs that each call has to itself.
+        gpus: GPUs for each call, or a share of one, such as 0.25.
         placement: "local" for only this machine, "remote" for only the others.
         progress: True to report on standard error, or a function of the finished and submitted counts.
         data_dir: The coordinator's data directory, if it is not the default.
@@ -56,7 +58,7 @@ class Executor(concurrent.futures.Executor):
         checkpoint: bool | float = False,
         cores: float | None = None,
         memory: int | str | None = None,
-        gpus: int | None = None,
+        gpus: float | None = None,
         placement: Literal["local", "remote"] | None = None,
         progress: bool | Callable[[int, int], object] = False,
         data_dir: str | os.PathLike[str] | None = None,
@@ -75,8 +77,8 @@ class Executor(concurrent.futures.Executor):
             raise ValueError(f"checkpoint must be True, False or at least {MIN_CHECKPOINT_INTERVAL_S} second")
         if cores is not None and not cores > 0:
             raise ValueError("cores must be greater than 0")
-        if gpus is not None and gpus < 0:
-            raise ValueError("gpus must not be negative")
+        if gpus is not None and not (MIN_GPU_SHARE <= gpus < 1 or gpus in range(MAX_GPUS + 1)):
+            raise ValueError(f"gpus must be a whole number up to {MAX_GPUS}, or a share from {MIN_GPU_SHARE} to 1")
         if placement not in (None, "local", "remote"):
             raise ValueError('placement must be "local" or "remote"')
         if initializer is not None and not callable(initializer):
@@ -92,13 +94,13 @@ class Executor(concurrent.futures.Executor):
             "parallel": None if max_workers is None else operator.index(max_workers),
             "cores": None if cores is None else float(cores),
             "memoryMiB": None if memory is None else _mebibytes(memory),
-            "gpus": None if gpus is None else operator.index(gpus),
+            "gpus": None if gpus is None else float(gpus),
             "placement": placement,
             "checkpoint": _checkpoint_spec(checkpoint),
         }
         self._progress = Progress(progress if callable(progress) else None) if progress else None
         spec = {field: value for field, value in options.items() if value is not None}
-        run = _runner.RunOptions(call_timeout, max_tasks_per_child, stores_results=name is not None)
+        run = _runner.RunOptions(call_timeout, max_tasks_per_child, stores_results=name is not None, has_gpus=bool(gpus))
         setup: Invocation | None = None if initializer is None else (initializer, tuple(initargs), {})
         self._dispatcher = Dispatcher(find_local(data_dir), Options(spec, run, retries, name, setup))
         weakref.finalize(self, self._dispatcher.close)

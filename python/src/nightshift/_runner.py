@@ -41,6 +41,7 @@ class RunOptions(NamedTuple):
     call_timeout: float | None = None
     max_calls: int | None = None
     stores_results: bool = False
+    has_gpus: bool = False
 
 
 class ProcessState(NamedTuple):

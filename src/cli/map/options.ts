@@ -1,4 +1,5 @@
-import { type Command, Option } from 'commander'
+import { type Command, InvalidArgumentError, Option } from 'commander'
+import { GPU_AMOUNT_RULE, isGpuAmount } from '../../model/gpu.ts'
 import { LOCALHOST_MODES, SHARING_MODES } from '../../model/command.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { numberIn, repeatable, integerInRange } from '../options.ts'
@@ -217,7 +218,7 @@ export function withMapOptions(command: Command): Command {
     .option('--delay <time>', 'minimum time between two starts', secondsFrom(0))
     .option('--halt <when>', 'stop early, like now,fail=1 or soon,fail=10%', parseHalt)
     .option('--cores <n>', 'cores per command', numberIn(0.1, 4096))
-    .option('--gpus <n>', 'GPUs per command, named in its CUDA_VISIBLE_DEVICES', integerInRange(0, 16))
+    .option('--gpus <n>', 'GPUs per command, or a share like 0.25; see its CUDA_VISIBLE_DEVICES', parseGpus)
     .option('--memory <size>', "memory per command, like 3G; default: a slot's share", parseMemory)
     .option('--budget <byc>', 'maximum total cost on paid workers; default 100, or your balance if lower', byteChips)
     .option('--priority <n>', 'run before your jobs with a lower priority', integerInRange(-100, 100))
@@ -250,4 +251,9 @@ export function withMapOptions(command: Command): Command {
     .option('--lb, --line-buffer', 'print lines while commands run, not in input order')
     .option('--results <dir>', 'also save the output of each command there', parseResults)
     .option('--joblog <file>', "append a line per command, in GNU parallel's format")
+}
+
+function parseGpus(text: string): number {
+  if (text.trim() !== '' && isGpuAmount(Number(text))) return Number(text)
+  throw new InvalidArgumentError(`It must be ${GPU_AMOUNT_RULE}.`)
 }

@@ -60,7 +60,8 @@ export async function serviceSpec(
     stopSeconds: Math.ceil(DRAIN_SECONDS) + STOP_MARGIN_SECONDS,
     onlyLends: await onlyLends(role, args),
     namespaces: (await detectIsolation()) === 'namespaces' && !appArmorRestrictsNamespaces(),
-    setuidBwrap: await isSetuid('bwrap'),
+    // After a reboot, NVIDIA's helper creates the device nodes on their first use.
+    needsSetuid: (await isSetuid('bwrap')) || (await isSetuid('nvidia-modprobe')),
     systemd: await systemdVersion()
   }
 }

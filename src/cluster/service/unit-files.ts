@@ -17,8 +17,8 @@ export interface ServiceSpec {
   readonly onlyLends: boolean
   /** systemd may put the node into a user namespace, and bubblewrap still works there */
   readonly namespaces: boolean
-  /** bubblewrap is installed set-uid, so the service must be allowed new privileges */
-  readonly setuidBwrap: boolean
+  /** the node calls a set-uid program, so the service must be allowed new privileges */
+  readonly needsSetuid: boolean
   /** systemd version; 0 if absent */
   readonly systemd: number
 }
@@ -79,8 +79,8 @@ export function systemdUnit({
 function restrictions({
   onlyLends,
   namespaces,
-  setuidBwrap
-}: Pick<ServiceSpec, 'onlyLends' | 'namespaces' | 'setuidBwrap'>): readonly string[] {
+  needsSetuid
+}: Pick<ServiceSpec, 'onlyLends' | 'namespaces' | 'needsSetuid'>): readonly string[] {
   // The hard limits of a login session. systemd lowers them to what it may grant.
   if (!onlyLends) return ['TasksMax=infinity', 'LimitNOFILE=524288', 'LimitCORE=1:infinity']
   return [
@@ -89,10 +89,10 @@ function restrictions({
     // Too small for a core dump. With 0, the node could not set its apps' limit to `CORE_LIMIT_BYTES`.
     'LimitCORE=1',
     // No RestrictSUIDSGID: it blocks openat2, which bubblewrap 0.12 needs.
-    ...(setuidBwrap
+    ...(needsSetuid
       ? []
       : ['NoNewPrivileges=yes', 'LockPersonality=yes', 'RestrictRealtime=yes', 'SystemCallArchitectures=native']),
-    ...(namespaces && !setuidBwrap ? ['ProtectSystem=full'] : [])
+    ...(namespaces && !needsSetuid ? ['ProtectSystem=full'] : [])
   ]
 }
 

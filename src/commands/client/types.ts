@@ -100,7 +100,7 @@ export interface CommandRunOptions extends VerificationOptions {
   /** only the caller's machine, or only the others */
   readonly placement?: 'local' | 'remote' | undefined
   readonly cores?: number | undefined
-  /** GPUs that each command has to itself, named in its CUDA_VISIBLE_DEVICES */
+  /** GPUs or a share of one for each command, named in its CUDA_VISIBLE_DEVICES */
   readonly gpus?: number | undefined
   readonly memoryGiB?: number | undefined
   readonly priority?: number | undefined

@@ -1,4 +1,5 @@
 import type { CommandJobSpec } from '../../model/command.ts'
+import { tasksPerGpu } from '../../model/gpu.ts'
 import type { WorkerOffer } from '../../protocol/commands.ts'
 import type { CommandTask, JobMachine } from './task.ts'
 
@@ -31,7 +32,10 @@ export function slotQuotas(
   const largeEnough = available.filter(({ offer }) => offer.memoryMiB >= memoryMiB)
   const usable = largeEnough.length > 0 ? largeEnough : available
   // unlike slots, GPUs are never oversubscribed
-  const gpuLimit = (machine: JobMachine): number => (gpus === 0 ? Infinity : Math.floor(machine.gpus / gpus))
+  const gpuLimit = (machine: JobMachine): number => {
+    if (gpus === 0) return Infinity
+    return gpus < 1 ? machine.gpus * tasksPerGpu(gpus) : Math.floor(machine.gpus / gpus)
+  }
   const capacity = (machine: JobMachine): number => {
     const fitting = Math.floor(Math.min(machine.offer.slots / cores, machine.offer.memoryMiB / memoryMiB))
     return Math.min(gpuLimit(machine), Math.max(1, fitting))

@@ -143,7 +143,7 @@ export class CommandService {
       dataDir: this.#dataDir,
       blobDir
     }
-    const recorder = this.history.begin(id, spec.name, spec.priority ?? 0)
+    const recorder = this.history.begin(id, spec.name, spec.priority ?? 0, spec.gpus)
     const job = new RunningCommandJob(spec, { origin, directory, links: this.#links, recorder })
     const patienceMs = Math.max(readerTimeoutMs, FIRST_READER_TIMEOUT_MS)
     this.#jobs.set(id, { job, readerTimeoutMs, patienceMs, unusedMs: 0 })

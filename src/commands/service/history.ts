@@ -79,11 +79,12 @@ export class CommandHistory {
   }
 
   /** Starts the record of a job, or continues the one that has this id. */
-  begin(id: string, name: string, priority: number): JobRecorder {
+  begin(id: string, name: string, priority: number, gpus = 0): JobRecorder {
     const known = this.#jobs.get(id)
     if (known?.record.reason !== undefined) Object.assign(known.record, { name, priority })
     known?.reopen()
     const recorder = known ?? this.#track(newRecord(id, name, priority))
+    if (gpus > 0) recorder.record.gpus = gpus
     this.#interrupted.delete(recorder)
     this.#save(recorder)
     this.#io.changes.notify(id)
@@ -212,9 +213,11 @@ export class CommandHistory {
 
   /** How many commands a worker is running, and has completed in the jobs that are still listed. */
   workOf(peer: string): CommandWork {
-    const work = { running: 0, accepted: 0 }
+    const work = { running: 0, accepted: 0, gpusInUse: 0 }
     for (const { running, record } of this.#jobs.values()) {
-      work.running += running.filter(({ worker }) => worker === peer).length
+      const count = running.filter(({ worker }) => worker === peer).length
+      work.running += count
+      work.gpusInUse += count * (record.gpus ?? 0)
       work.accepted += record.succeededOn?.[peer] ?? 0
     }
     return work

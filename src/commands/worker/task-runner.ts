@@ -48,6 +48,8 @@ const MIN_REPORTED_LOSS_MS = 1000
 export interface JobServices {
   readonly host: CommandHost
   readonly jobId: string
+  /** the job's coordinator */
+  readonly peer: string
   readonly link: JobLink
   readonly context: SlotContext
   /** for results and checkpoints */
@@ -177,6 +179,7 @@ export class CommandRunner {
       memoryMiB,
       slots,
       gpus: spec.gpus ?? 0,
+      isUnrepeatable: spec.inPlace === true && this.#task.checkpointer === undefined,
       share: { job: jobId, priority: spec.priority ?? 0 },
       isOwners: true,
       hasTurn: slot instanceof PersistentSlot && slot.hasGpuTurn
@@ -209,7 +212,7 @@ export class CommandRunner {
       if ((spec.gpus ?? 0) > 0 && (slot instanceof Slot || !slot.holdsGpus)) {
         // admission has counted the GPUs, so only an idle process or another node can still have them
         task.waiting = { since: performance.now(), reason: () => 'its GPUs are in use' }
-        gpus = await host.gpus.acquire(spec.gpus, unwanted, context.env)
+        gpus = await host.gpus.acquire(spec.gpus, unwanted, { env: context.env, tenant: this.#job.peer })
         await waitForGate(gate, unwanted)
       }
       task.waiting = undefined

@@ -73,6 +73,7 @@ export class WorkerJob {
   queue: CommandQueue | undefined
   readonly #host: CommandHost
   readonly #jobId: string
+  readonly #peer: string
   readonly #to = new JobLink()
   readonly #held: HeldResults | undefined
   readonly #spec: CommandJobSpec
@@ -91,6 +92,7 @@ export class WorkerJob {
   constructor(host: CommandHost, { spec, origin, view }: OpenMessage, { peer, to, packs, held }: JobParts) {
     this.#host = host
     this.#jobId = packs.jobId
+    this.#peer = peer
     this.#to.attach(to)
     this.#held = held
     this.#spec = host.state.config.ephemeral === undefined ? spec : withAllocatedGpus(spec)
@@ -258,7 +260,7 @@ export class WorkerJob {
     this.#closed.signal.throwIfAborted()
     if (!isLocal) this.#held?.createDirectory()
     const blobDir = isLocal ? this.#origin.blobDir : (this.#held?.dir ?? dir)
-    const services = { host, jobId: this.#jobId, link: to, context, blobDir, isLocal }
+    const services = { host, jobId: this.#jobId, peer: this.#peer, link: to, context, blobDir, isLocal }
     this.queue = new CommandQueue(services, this.#downloads, this.#held)
   }
 

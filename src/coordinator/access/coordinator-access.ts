@@ -37,7 +37,9 @@ const MAX_OFFLINE_LISTED = 10
 /** Only the most recent incidents are returned. */
 const MAX_INCIDENTS = 1000
 
-export type CommandWork = Pick<MachineView, 'running' | 'accepted'>
+export type CommandWork = Pick<MachineView, 'running' | 'accepted' | 'gpusInUse'>
+
+const NO_COMMANDS: CommandWork = { running: 0, accepted: 0, gpusInUse: 0 }
 
 /** The HTTP API's facade over a coordinator. Queries return views, never raw state; commands resolve once durable. */
 export class CoordinatorAccess {
@@ -53,7 +55,7 @@ export class CoordinatorAccess {
   readonly #commandsOn: (peer: string) => CommandWork
 
   /** @param commandsOn a worker's share of command jobs */
-  constructor(io: CoordinatorIo, commandsOn: (peer: string) => CommandWork = () => ({ running: 0, accepted: 0 })) {
+  constructor(io: CoordinatorIo, commandsOn: (peer: string) => CommandWork = () => NO_COMMANDS) {
     this.#commandsOn = commandsOn
     this.jobs = new JobAccess(io)
     this.openJobs = new OpenJobAccess(io, this.jobs)
@@ -239,8 +241,13 @@ export class CoordinatorAccess {
 
   #withCommands(machine: MachineView): MachineView {
     if (!machine.own) return machine
-    const { running, accepted } = this.#commandsOn(machine.peer)
-    return { ...machine, running: machine.running + running, accepted: machine.accepted + accepted }
+    const { running, accepted, gpusInUse } = this.#commandsOn(machine.peer)
+    return {
+      ...machine,
+      running: machine.running + running,
+      accepted: machine.accepted + accepted,
+      gpusInUse: machine.gpusInUse + gpusInUse
+    }
   }
 
   #find(end: string, isCandidate?: (machine: MachineView) => boolean): string {

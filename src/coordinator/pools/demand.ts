@@ -1,4 +1,5 @@
 import type { Scaling, WorkerSize } from '../../model/pool.ts'
+import { announcedGpus, gpuCountOf } from '../../model/gpu.ts'
 import type { ReasonCode } from '../../model/reasons.ts'
 import { runsHere } from '../verification/local-checks.ts'
 import { isTransient, reportedObstacles } from '../reported-obstacles.ts'
@@ -44,7 +45,7 @@ export function chunkDemands(state: CoordinatorState, now: number): JobDemand[] 
     if ((record.state !== 'RUNNING' && record.state !== 'STALLED') || runsHere(state, job)) return []
     if (isJobPaused(job)) return []
     const allowed = Math.max(job.needsAttempt.size, (record.spec.config.parallel ?? Infinity) - job.active.size)
-    const gpus = Math.max(needs.gpuCount, needs.gpus.length)
+    const gpus = gpuCountOf(announcedGpus(needs))
     const task = { cores: Math.max(1, needs.minCores), memoryMiB: needs.minMemoryMiB, gpus }
     const fits = (peer: string): boolean | undefined => {
       const worker = state.workers.get(peer)

@@ -1,7 +1,8 @@
+import { announcedGpus, gpuCountOf, offeredGpus, SHARE_EPSILON } from '../../model/gpu.ts'
 import type { LoadSample } from '../../model/machine-load.ts'
 import { parseAttempt } from '../../model/task.ts'
 import type { Heartbeat } from '../../protocol/control.ts'
-import type { WorkerView } from '../state.ts'
+import type { CoordinatorState, WorkerView } from '../state.ts'
 
 const HISTORY_MS = 15 * 60_000
 /** Bounds the history of a worker that sends heartbeats too often. */
@@ -24,6 +25,19 @@ export function leaseCounts(worker: WorkerView | undefined): { readonly running:
   if (worker === undefined) return { running: 0, queued: 0 }
   const running = Math.min(worker.inFlight.running, worker.offer?.slotsTotal || Infinity)
   return { running, queued: worker.inFlight.size - running }
+}
+
+/** The GPUs that a worker's oldest leases reserve, as far as they fit. The others wait for a device. */
+export function gpusInUse({ jobs }: CoordinatorState, worker: WorkerView | undefined): number {
+  if (worker?.offer === undefined || worker.offer.gpus.length === 0) return 0
+  const devices = offeredGpus(worker.offer)
+  let used = 0
+  for (const key of [...worker.inFlight].slice(0, leaseCounts(worker).running)) {
+    const needs = jobs.get(parseAttempt(key).jobId)?.needs
+    const wanted = needs === undefined ? 0 : gpuCountOf(announcedGpus(needs), devices)
+    if (used + wanted <= devices.length + SHARE_EPSILON) used += wanted
+  }
+  return used
 }
 
 export function recordLoad(worker: WorkerView, { load }: Heartbeat, now: number): void {

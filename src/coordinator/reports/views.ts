@@ -17,7 +17,7 @@ import type { Job, JobRecord } from '../job-state.ts'
 import type { CoordinatorState, Incident } from '../state.ts'
 import { samplesResults } from '../verification/policy.ts'
 import { achievedConfidence, verificationWarnings } from '../verification/pipeline/summary.ts'
-import { leaseCounts } from './machine-load.ts'
+import { gpusInUse, leaseCounts } from './machine-load.ts'
 import { timeLeft } from './time-left.ts'
 import { checkpointWarnings } from '../checkpoints.ts'
 import { viewLostTime } from '../lost-time.ts'
@@ -33,6 +33,7 @@ import { present } from '../../util/format.ts'
 import { appLabel } from '../job-app.ts'
 import { viewOpenJob } from './open-job.ts'
 import { hasPlausibleResults } from '../../model/checker-config.ts'
+import { announcedGpus, gpuCountOf } from '../../model/gpu.ts'
 import { DAY_MS } from '../../model/units.ts'
 import { countsOf } from '../../util/counts.ts'
 import { pick } from '../../util/pick.ts'
@@ -48,6 +49,7 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
   const etaMs = timeLeft(state, job, now)
   const computed = record.verified - (record.reused ?? 0)
   const lost = viewLostTime(record)
+  const gpus = gpuCountOf(announcedGpus(job.needs))
   return {
     id: record.id,
     user: record.user,
@@ -72,6 +74,7 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
     partitioner: engineName(record.spec.partitioner),
     assembler: engineName(record.spec.assembler),
     priority: record.spec.config.priority ?? 0,
+    ...(gpus === 0 ? {} : { gpus }),
     ...(record.spec.config.replicas === undefined ? {} : { replicas: record.spec.config.replicas }),
     verification: {
       confidence: record.spec.config.confidence ?? BASE_CONFIDENCE,
@@ -177,6 +180,8 @@ export interface MachineView extends PublicNames {
   readonly diskMiB: number
   /** GPU models available to apps */
   readonly gpus: readonly string[]
+  /** how many of them this coordinator's running tasks reserve; a share counts as its fraction */
+  readonly gpusInUse: number
   /** its release of Nightshift, known while it is connected */
   readonly version?: string
   /** that release is older than the coordinator's */
@@ -244,6 +249,7 @@ export function viewMachines(state: CoordinatorState, now: number): readonly Mac
       memoryMiB: worker?.offer?.memoryMiB ?? 0,
       diskMiB: worker?.offer?.diskMiB ?? 0,
       gpus: worker?.offer?.gpus ?? [],
+      gpusInUse: gpusInUse(state, worker),
       cpuModel: worker?.offer?.cpuModel ?? '',
       arch: worker?.offer?.arch ?? '',
       speed: worker?.offer?.speed ?? 0,

@@ -1,4 +1,5 @@
 import { join } from 'node:path'
+import { GPU_AMOUNT_RULE, isGpuAmount } from '../../model/gpu.ts'
 import { type Manifest, ManifestSchema, requireCurrentRules } from '../../model/block.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { isObject } from '../../util/json.ts'
@@ -91,6 +92,8 @@ function gather(raw: JsonObject, text: string): JsonObject {
   for (const key of ['min_cpu', 'min_memory', 'min_disk', 'min_gpu_memory']) {
     if (key in device) device[key] = toNumber(device[key])
   }
+  if (typeof device['gpu'] === 'number' && !isGpuAmount(device['gpu']))
+    throw new Error(`device_requirements: gpu must be ${GPU_AMOUNT_RULE}`)
   if (typeof device['gpu'] === 'string') device['gpu'] = device['gpu'] === '' ? [] : [device['gpu']]
   if (typeof device['gpu_models'] === 'string') device['gpu_models'] = [device['gpu_models']]
   if ([device['gpu'], device['gpu_models']].every(models => Array.isArray(models) && models.length > 0))

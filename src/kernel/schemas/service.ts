@@ -158,6 +158,7 @@ export const SERVICE_SCHEMAS = {
     name: text,
     createdAt: number,
     priority: number,
+    gpus: optional(number),
     state: oneOf('RUNNING', 'COMPLETED', 'FAILED', 'CANCELLED'),
     endedAt: optional(number),
     total: number,

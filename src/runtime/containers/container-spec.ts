@@ -18,8 +18,11 @@ const MAX_OPEN_FILES = 4096
 /** RLIMIT_NPROC: per user, across all containers on the machine. */
 const MAX_PROCESSES = 8192
 
-/** Size of `/dev/shm`, including in engineless containers. */
-export const SHM_BYTES = 64 * MIB
+/** Size of `/dev/shm`, including in engineless containers. Its files count towards the task's memory. */
+export function shmBytes({ memoryMiB }: Limits): number {
+  return (memoryMiB * MIB) / 2
+}
+
 /**
  * Masked so that containers cannot open ptys. Terminal input is processed by kernel threads that no cgroup accounts
  * for or freezes, and a few bytes can saturate a core.
@@ -130,7 +133,7 @@ export function containerSpec(plan: ContainerPlan, engine: EngineInfo): Containe
       NanoCpus: nanoCpus(plan.cores),
       ...(plan.cpus === undefined ? {} : { CpusetCpus: plan.cpus }),
       PidsLimit: LIMITS.containerProcesses,
-      ShmSize: Math.min(SHM_BYTES, Math.floor(memory / 2)),
+      ShmSize: shmBytes(task.limits),
       OomScoreAdj: 500,
       Ulimits: [
         { Name: 'nofile', Soft: MAX_OPEN_FILES, Hard: MAX_OPEN_FILES },

@@ -171,7 +171,7 @@ export class DirectContainers implements ContainerBackend {
       try {
         return await this.#options.gpus.withDevices(
           container.gpus,
-          io.signal,
+          io,
           async gpus => await this.#runFirstThatStarts(image, task, io, { container, dirs, gpus })
         )
       } finally {

@@ -6,7 +6,7 @@ import { bubblewrapFor, programSandbox } from '../sandbox/bubblewrap.ts'
 import type { Mount } from '../task-dirs.ts'
 import { APP_DIR } from '../task-layout.ts'
 import { type AppOverlay, imageAppArgs } from './app-overlay.ts'
-import { SHM_BYTES, DEV_PTS, tmpBytes, VOLUME_MIB } from './container-spec.ts'
+import { DEV_PTS, shmBytes, tmpBytes, VOLUME_MIB } from './container-spec.ts'
 import type { ContainerStart } from './container-start.ts'
 import type { ReadyImage } from './image-store.ts'
 import type { GpuAccess } from '../../model/gpu.ts'
@@ -34,7 +34,6 @@ export interface DirectRun {
 /** Builds the command for an engineless container, including every restriction on untrusted apps. */
 export async function directCommand(run: DirectRun): Promise<ProgramCommand> {
   const { image, start, overlay, command, limits, group, hasNetwork, gpus = [] } = run
-  const memory = limits.memoryMiB * MIB
   const tmp = tmpBytes(limits)
   const env = { PATH: DEFAULT_IMAGE_PATH, ...image.env, ...run.env }
   const { filter, baseArgs, procAndDevArgs, tmpfs } = await programSandbox(hasNetwork, gpus.length > 0)
@@ -52,7 +51,7 @@ export async function directCommand(run: DirectRun): Promise<ProgramCommand> {
     ...['--ro-bind', image.id, '/'],
     ...(hasNetwork ? ['--ro-bind-try', RESOLV_CONF, RESOLV_CONF] : []),
     ...procAndDevArgs,
-    ...tmpfs('/dev/shm', Math.min(SHM_BYTES, Math.floor(memory / 2))),
+    ...tmpfs('/dev/shm', shmBytes(limits)),
     ...['--tmpfs', DEV_PTS, '--remount-ro', DEV_PTS],
     ...['--tmpfs', '/extra', '--tmpfs', '/sys', '--ro-bind-try', CPUS, CPUS],
     ...run.cpuFiles.flatMap(({ host, target }) => ['--ro-bind', host, target]),

@@ -58,7 +58,7 @@ export async function runInContainer(
   const dirs = await createTaskDirs(task, { ...host.workspace, imageEnv: image.env }, io.signal)
   let run: ContainerRun | undefined
   try {
-    const lease = await host.gpus.acquire(container.gpus, io.signal)
+    const lease = await host.gpus.acquire(container.gpus, io.signal, { tenant: io.tenant })
     if (lease === undefined) return withoutRun(cancelledFailure())
     run = new ContainerRun({ host, task, io, image, container, dirs, devices: lease.devices })
     try {
@@ -239,7 +239,7 @@ class ContainerRun {
             cpus,
             labels: { ...labels, [LABEL.task]: task.id },
             egressNetwork: workspace.egress?.network,
-            systemCalls: workspace.systemCalls,
+            systemCalls: workspace.systemCalls?.[devices.length > 0 ? 'withGpus' : 'plain'],
             runtime,
             devices,
             imageEnv: image.env,

@@ -56,8 +56,8 @@ export interface Workspace {
   readonly user: string
   /** undefined when no task may reach the internet */
   readonly egress: Egress | undefined
-  /** seccomp profile or its path; undefined if the engine lacks seccomp */
-  readonly systemCalls: string | undefined
+  /** seccomp profiles or their paths; undefined if the engine lacks seccomp */
+  readonly systemCalls: { readonly plain: string; readonly withGpus: string } | undefined
   /** `/etc/hosts` for containers without a network */
   readonly hosts: string
   readonly stopWatchdog: () => void
@@ -89,11 +89,15 @@ export async function openWorkspace(options: WorkspaceOptions, signal: AbortSign
   await removeStaleSelfTestImages(engine)
   const { user, owner } = userOf(engine)
   const areas = await openScratch(scratchDir, owner)
-  const profile = engine.info.filters ? seccompProfile() : undefined
-  const file = join(scratchDir, 'system-calls.json')
   // Podman takes a path, Docker the profile itself
-  const isInFile = profile !== undefined && engine.info.name === 'podman'
-  if (isInFile) await writeFile(file, profile)
+  const profile = async (name: string, hasGpus: boolean): Promise<string> => {
+    if (engine.info.name !== 'podman') return seccompProfile(hasGpus)
+    await writeFile(join(scratchDir, name), seccompProfile(hasGpus))
+    return join(scratchDir, name)
+  }
+  const systemCalls = engine.info.filters
+    ? { plain: await profile('system-calls.json', false), withGpus: await profile('gpu-system-calls.json', true) }
+    : undefined
   // Podman would otherwise expose a copy of the host's file
   const hosts = join(scratchDir, 'hosts')
   await writeFile(hosts, NETWORK_FILES['etc/hosts'])
@@ -111,7 +115,7 @@ export async function openWorkspace(options: WorkspaceOptions, signal: AbortSign
     sockets: new SocketLimits(engine.info),
     user,
     egress: options.egress === true ? await openEgress(engine, options) : undefined,
-    systemCalls: isInFile ? file : profile,
+    systemCalls,
     hosts,
     stopWatchdog: guardContainers(options.socket, options.mark)
   }

@@ -15,6 +15,8 @@ const ONLY_GPUS = {
   NVIDIA_GDRCOPY: 'disabled',
   NVIDIA_NVSWITCH: 'disabled'
 }
+/** Without `video` the toolkit leaves out the libraries of NVENC and NVDEC. */
+const TOOLKIT_CAPABILITIES = ['gpu', 'compute', 'utility', 'video']
 const TOOLKIT_HOOKS = ['/usr/bin', '/usr/local/bin'].map(directory => `${directory}/nvidia-container-runtime-hook`)
 
 interface EngineEdits {
@@ -30,23 +32,21 @@ interface EngineEdits {
  */
 export function engineGpuEdits(gpus: readonly GpuAccess[], engine: EngineInfo, env: Variables): EngineEdits {
   if (gpus.length === 0) return { env: TOOLKIT_OFF, mounts: [], hostConfig: {} }
+  const nodes = gpuNodes(gpus)
+  const devices: HostConfig = {
+    Devices: nodes.map(node => ({ PathOnHost: node.hostPath, PathInContainer: node.path, CgroupPermissions: 'rw' })),
+    GroupAdd: [...new Set(nodes.flatMap(({ group }) => (group === undefined ? [] : String(group))))]
+  }
   if (usesToolkit(gpus, engine)) {
-    const request = { Driver: '', DeviceIDs: gpus.map(({ id }) => id), Capabilities: [['gpu']] }
+    const request = { Driver: '', DeviceIDs: gpus.map(({ id }) => id), Capabilities: [TOOLKIT_CAPABILITIES] }
     return {
       env: { ...gpuSelection(gpus, 'own'), ...ONLY_GPUS },
       mounts: [],
-      hostConfig: { DeviceRequests: [request] }
+      // a reload of systemd revokes the devices that only the toolkit's hook has allowed
+      hostConfig: { ...devices, DeviceRequests: [request] }
     }
   }
-  const nodes = gpuNodes(gpus)
-  return {
-    env: { ...gpuEnvironment(gpus, env), ...TOOLKIT_OFF },
-    mounts: driverMounts(gpus),
-    hostConfig: {
-      Devices: nodes.map(node => ({ PathOnHost: node.hostPath, PathInContainer: node.path, CgroupPermissions: 'rw' })),
-      GroupAdd: [...new Set(nodes.flatMap(({ group }) => (group === undefined ? [] : String(group))))]
-    }
-  }
+  return { env: { ...gpuEnvironment(gpus, env), ...TOOLKIT_OFF }, mounts: driverMounts(gpus), hostConfig: devices }
 }
 
 /** @param engine undefined for containers without one */

@@ -1,8 +1,8 @@
 import { join } from 'node:path'
-import { type GpuAccess, gpuCountOf, type GpuRequest, isGpuVisible } from '../../model/gpu.ts'
-import { pickGpus, type SelectableGpu } from '../../model/gpu-selection.ts'
+import { type GpuAccess, gpuCountOf, type GpuRequest, isGpuVisible, SHARE_EPSILON } from '../../model/gpu.ts'
+import { pickGpus, type SelectableGpu, sharesOf } from '../../model/gpu-selection.ts'
 import type { Gpu } from '../../model/machine.ts'
-import type { TaskOutcome, Variables } from '../../model/task.ts'
+import type { TaskIo, TaskOutcome, Variables } from '../../model/task.ts'
 import { cacheDirectory } from '../../util/paths.ts'
 import { cancelledFailure, TaskFailure, transportFailure, withoutRun } from '../failures.ts'
 import { GpuLocks } from './locks.ts'
@@ -19,19 +19,37 @@ export interface GpuLease {
   readonly release: () => void
 }
 
-interface Waiter {
+interface Requester {
+  /** only for a command: its environment, see `devices` */
+  readonly env?: Variables
+  /** see `TaskIo` */
+  readonly tenant?: string | undefined
+}
+
+/** A task's part of one device. */
+interface Reservation {
+  readonly id: string
+  readonly share: number
+  readonly tenant: string | undefined
+}
+
+interface Waiter extends Requester {
   readonly wanted: GpuRequest
-  readonly env: Variables | undefined
   readonly result: PromiseWithResolvers<GpuLease | undefined>
 }
 
 const EMPTY_LEASE: GpuLease = { devices: [], release: () => undefined }
 
-/** Allocates a machine's GPUs to commands and app tasks: each device to one at a time, in order of arrival. */
+/**
+ * Allocates a machine's GPUs to commands and app tasks, in order of arrival. A device serves one node and one tenant at
+ * a time, whose shares of it add up to at most 1.
+ */
 export class GpuPool {
+  /** false while the machine's owner wants the GPUs back */
+  isLent: () => boolean = () => true
   #devices: readonly GpuDevice[] = []
   readonly #locks: GpuLocks
-  readonly #leased = new Set<string>()
+  readonly #reservations = new Set<Reservation>()
   readonly #waiters = new Set<Waiter>()
   #timer: NodeJS.Timeout | undefined
   /** until then, a released device is left to another node that waits */
@@ -47,14 +65,14 @@ export class GpuPool {
     return this.#devices.filter(device => isGpuVisible(device, env))
   }
 
-  /** Tells warm processes to give their devices up. */
-  get hasWaitingCommand(): boolean {
-    return [...this.#waiters].some(({ env }) => env !== undefined)
+  /** Tells the warm processes of apps to give their devices up: to the owner, or to a command. */
+  get isWantedBack(): boolean {
+    return !this.isLent() || [...this.#waiters].some(({ env }) => env !== undefined)
   }
 
-  /** Whether a task of this or another node waits for a device. */
+  /** Whether the owner, or a task of this or another node, waits for a device. */
   get isContended(): boolean {
-    return this.#waiters.size > 0 || this.#locks.claimedByOthers().has(WAITING)
+    return !this.isLent() || this.#waiters.size > 0 || this.#locks.claimedByOthers().has(WAITING)
   }
 
   /** Updates the device list. Existing leases stay valid. */
@@ -67,13 +85,16 @@ export class GpuPool {
 
   /**
    * Resolves once the devices are free, or with undefined if `signal` aborts first.
-   * @param env only for a command: its environment, see `devices`
    * @throws TaskFailure if the machine lacks them, or loses them meanwhile
    */
-  async acquire(wanted: GpuRequest | undefined, signal: AbortSignal, env?: Variables): Promise<GpuLease | undefined> {
+  async acquire(
+    wanted: GpuRequest | undefined,
+    signal: AbortSignal,
+    who: Requester = {}
+  ): Promise<GpuLease | undefined> {
     if (signal.aborted) return undefined
     if (wanted === undefined || gpuCountOf(wanted) === 0) return EMPTY_LEASE
-    const waiter: Waiter = { wanted, env, result: Promise.withResolvers() }
+    const waiter: Waiter = { ...who, wanted, result: Promise.withResolvers() }
     const onAbort = (): void => {
       this.#waiters.delete(waiter)
       waiter.result.resolve(undefined)
@@ -88,33 +109,36 @@ export class GpuPool {
   /** Holds a lease while `run` runs. */
   async withDevices(
     wanted: GpuRequest | undefined,
-    signal: AbortSignal,
+    { signal, tenant }: Pick<TaskIo, 'signal' | 'tenant'>,
     run: (devices: readonly GpuDevice[]) => Promise<TaskOutcome>
   ): Promise<TaskOutcome> {
-    const lease = await this.acquire(wanted, signal)
+    const lease = await this.acquire(wanted, signal, { tenant })
     return lease === undefined ? withoutRun(cancelledFailure()) : await run(lease.devices).finally(lease.release)
   }
 
   #allocate(): void {
     const foreign = this.#locks.claimedByOthers()
-    const taken = new Set([...this.#leased, ...foreign])
+    const closed = new Set(foreign)
     const isYielding = performance.now() < this.#yieldsUntil
     let waitsForOthers = false
     for (const waiter of this.#waiters) {
-      const { wanted, env, result } = waiter
+      const { wanted, env, tenant, result } = waiter
       const suitable = this.devices(env).filter(device => suits(device, wanted))
-      const free = suitable.filter(({ id }) => !taken.has(id))
-      const picked = isYielding ? undefined : pickGpus(free, wanted)
+      // shares fill one device before the next, which leaves whole ones for other tasks
+      const open = suitable.filter(({ id }) => !closed.has(id)).sort((a, b) => this.#usedOf(b) - this.#usedOf(a))
+      // overlapping shares would never free a device for a node that waits
+      const joins = foreign.has(WAITING) ? undefined : tenant
+      const hasRoom = (device: GpuDevice, share: number): boolean => this.#hasRoom(device, share, joins)
+      const picked = isYielding ? undefined : pickGpus(open, wanted, hasRoom)
       if (pickGpus(suitable, wanted) === undefined) {
         this.#waiters.delete(waiter)
         result.reject(missingGpus())
-      } else if (picked !== undefined && this.#locks.tryLock(picked.map(({ id }) => id))) {
+      } else if (picked !== undefined && this.#tryLock(picked)) {
         this.#waiters.delete(waiter)
-        for (const { id } of picked) taken.add(id)
-        result.resolve(this.#lease(picked))
+        result.resolve(this.#lease(picked, waiter))
       } else {
         // reserved, or a stream of small requests would starve a large one
-        for (const { id } of free) taken.add(id)
+        for (const { id } of open) closed.add(id)
         waitsForOthers ||= suitable.some(({ id }) => foreign.has(id))
       }
     }
@@ -125,14 +149,34 @@ export class GpuPool {
     if (this.#waiters.size > 0) this.#timer = setTimeout(() => this.#allocate(), (POLL_MS * (1 + Math.random())) / 2)
   }
 
-  #lease(devices: readonly GpuDevice[]): GpuLease {
-    const ids = devices.map(({ id }) => id)
-    for (const id of ids) this.#leased.add(id)
+  #reservationsOf({ id }: { readonly id: string }): Reservation[] {
+    return [...this.#reservations].filter(reservation => reservation.id === id)
+  }
+
+  #usedOf(device: { readonly id: string }): number {
+    return this.#reservationsOf(device).reduce((sum, { share }) => sum + share, 0)
+  }
+
+  #hasRoom(device: GpuDevice, share: number, tenant: string | undefined): boolean {
+    const [first] = this.#reservationsOf(device)
+    if (first === undefined) return true
+    return tenant !== undefined && first.tenant === tenant && this.#usedOf(device) + share <= 1 + SHARE_EPSILON
+  }
+
+  /** This node already has the locks of the devices that it uses. */
+  #tryLock(devices: readonly GpuDevice[]): boolean {
+    return this.#locks.tryLock(devices.filter(device => this.#usedOf(device) === 0).map(({ id }) => id))
+  }
+
+  #lease(devices: readonly GpuDevice[], { wanted, tenant }: Waiter): GpuLease {
+    const shares = sharesOf(wanted, devices)
+    const own = devices.map(({ id }, index) => ({ id, tenant, share: shares[index] ?? 1 }))
+    for (const reservation of own) this.#reservations.add(reservation)
     const release = (): void => {
       if (this.#locks.claimedByOthers().has(WAITING)) this.#yieldsUntil = performance.now() + 2 * POLL_MS
-      for (const id of ids.splice(0)) {
-        this.#leased.delete(id)
-        this.#locks.release(id)
+      for (const reservation of own.splice(0)) {
+        this.#reservations.delete(reservation)
+        if (this.#usedOf(reservation) === 0) this.#locks.release(reservation.id)
       }
       this.#allocate()
     }

@@ -145,7 +145,7 @@ class MachineExecutor implements Executor {
       try {
         return await this.#gpus.withDevices(
           host.gpus,
-          io.signal,
+          io,
           async gpus => await this.#runIn(dirs, tmp, { task, io, host, gpus, programs, args: start.args })
         )
       } finally {

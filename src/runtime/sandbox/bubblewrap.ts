@@ -32,18 +32,18 @@ export async function bubblewrapArgs(filter: Uint8Array | undefined): Promise<re
   ]
 }
 
-const PROGRAM_FILTER = seccompFilter('program')
-const OFFLINE_PROGRAM_FILTER = seccompFilter('offline-program')
+const PROGRAM_FILTERS = new Map<string, Uint8Array | undefined>()
 
 /** The seccomp filter of a host or container app. It denies network sockets where no namespace can isolate them. */
-export async function programFilter(hasNetwork: boolean): Promise<Uint8Array | undefined> {
-  return hasNetwork || (await bubblewrapFeatures()).unshareNet ? PROGRAM_FILTER : OFFLINE_PROGRAM_FILTER
+async function programFilter(hasNetwork: boolean, hasGpus: boolean): Promise<Uint8Array | undefined> {
+  const use = hasNetwork || (await bubblewrapFeatures()).unshareNet ? 'program' : 'offline-program'
+  return PROGRAM_FILTERS.getOrInsertComputed(`${use} ${hasGpus}`, () => seccompFilter(use, hasGpus))
 }
 
 /** What the sandboxes of host and container apps share. */
 export async function programSandbox(hasNetwork: boolean, hasGpus: boolean) {
   const features = await bubblewrapFeatures()
-  const filter = await programFilter(hasNetwork)
+  const filter = await programFilter(hasNetwork, hasGpus)
   return {
     filter,
     baseArgs: [...(await bubblewrapArgs(filter)), ...(hasNetwork ? ['--share-net'] : [])],

@@ -1,4 +1,4 @@
-import { type Condition, EPERM, FORBIDDEN_NAMES, is, SECCOMP_DENY_RULES } from './seccomp.ts'
+import { type Condition, type DenyRule, denyRules, EPERM, FORBIDDEN_NAMES, is } from './seccomp.ts'
 
 /** All unrestricted syscalls of Linux 6.12, except `clone3`. Engines skip unknown names. */
 const ALLOWED = `
@@ -42,21 +42,22 @@ const GVISOR_NAMES = ['fstatat', 'pselect']
  * It is an allowlist because an engine cannot deny syscalls newer than itself, and those can bypass restrictions: with
  * `file_setattr`, an app can make XFS allocate gigabytes per byte written.
  */
-export function seccompProfile(): string {
+export function seccompProfile(hasGpus = false): string {
+  const denied = denyRules(hasGpus)
   const rule = (names: readonly string[], when: readonly Condition[], errno?: number): object => ({
     names,
     ...(errno === undefined ? { action: 'SCMP_ACT_ALLOW' } : { action: 'SCMP_ACT_ERRNO', errnoRet: errno }),
     args: when.map(comparisonOf)
   })
-  const partly = [...new Set(SECCOMP_DENY_RULES.map(([[name]]) => name))]
+  const partly = [...new Set(denied.map(([[name]]) => name))]
   return JSON.stringify({
     // TRACE without a tracer gives ENOSYS even in gVisor, which turns ERRNO into EPERM and breaks glibc's fallbacks
     defaultAction: 'SCMP_ACT_TRACE',
     syscalls: [
       rule(FORBIDDEN_NAMES, [], EPERM),
-      ...SECCOMP_DENY_RULES.map(([[name], errno, ...when]) => rule([name], when, errno)),
+      ...denied.map(([[name], errno, ...when]) => rule([name], when, errno)),
       rule([...ALLOWED, ...GVISOR_NAMES], []),
-      ...partly.flatMap(name => allowedCases(name).map(when => rule([name], when)))
+      ...partly.flatMap(name => allowedCases(name, denied).map(when => rule([name], when)))
     ]
   })
 }
@@ -95,8 +96,8 @@ const IN_USE: Readonly<Record<string, readonly (readonly Condition[])[]>> = {
  * Computes the complement of a syscall's deny rules, since profile rules are unordered and have no "else". Minimizes
  * the count: engines recompile rules per container, and 160 of them slowed startup by 20 %.
  */
-function allowedCases(name: string): readonly (readonly Condition[])[] {
-  const refused = SECCOMP_DENY_RULES.flatMap(([[call], , ...when]) => (call === name ? [when] : []))
+function allowedCases(name: string, denied: readonly DenyRule[]): readonly (readonly Condition[])[] {
+  const refused = denied.flatMap(([[call], , ...when]) => (call === name ? [when] : []))
   const pointers = refused.flat().flatMap(condition => ('isGiven' in condition ? [condition.at] : []))
   const holes = refused.flatMap(patternsOf)
   const wanted = (IN_USE[name] ?? [[]]).flatMap(patternsOf).flatMap(whole => subtractAll(whole, holes))

@@ -232,7 +232,7 @@ export type Condition = { readonly at: number } & (
 )
 
 /** If all conditions hold, the syscall is skipped and returns this errno. */
-type DenyRule = readonly [call: SystemCall, errno: number, ...when: Condition[]]
+export type DenyRule = readonly [call: SystemCall, errno: number, ...when: Condition[]]
 
 /** Compares the low 32 bits. The kernel ignores the rest of most arguments, so a 64-bit test could be bypassed. */
 export function is(at: number, are: number, bits = 0xffffffff): Condition {
@@ -254,9 +254,7 @@ function refuseSockets(): DenyRule[] {
   ]
 }
 
-/** Applied to every sandbox, with or without an engine. */
-export const SECCOMP_DENY_RULES: readonly DenyRule[] = [
-  [FALLOCATE, EOPNOTSUPP],
+const COMMON_DENY_RULES: readonly DenyRule[] = [
   ...SPLICE_CALLS.map((call): DenyRule => [call, EINVAL]),
   ...[...MLOCK_CALLS, ...PRIORITY_CALLS].map((call): DenyRule => [call, NO_ERROR]),
   ...GLOBAL_RESOURCE_CALLS.map((call): DenyRule => [call, ENOSYS]),
@@ -274,6 +272,14 @@ export const SECCOMP_DENY_RULES: readonly DenyRule[] = [
   ...refuseOptions(UNSUPPORTED_OPTIONS, ENOPROTOOPT),
   ...FILTER_OPTIONS.map((pair): DenyRule => [SETSOCKOPT, ENOPROTOOPT, is(1, 1), pair])
 ]
+
+/**
+ * Applied to every sandbox, with or without an engine. NCCL sizes its shared memory with `fallocate` and has no
+ * fallback, so a task with GPUs may use mode 0, which RLIMIT_FSIZE bounds.
+ */
+export function denyRules(hasGpus: boolean): readonly DenyRule[] {
+  return [hasGpus ? [FALLOCATE, EOPNOTSUPP, { at: 1, above: 0 }] : [FALLOCATE, EOPNOTSUPP], ...COMMON_DENY_RULES]
+}
 
 const [CLONE_FILES, CLONE_THREAD] = [0x400, 0x10000]
 const MAP_SHARED_ANONYMOUS = 0x21
@@ -308,11 +314,8 @@ const RULES_BY_USE = {
  * `runner` for Python and WebAssembly. A filter cannot inspect `clone3`'s flags, so it returns ENOSYS and callers fall
  * back to `clone`, where CLONE_NEWUSER is denied.
  */
-export function seccompFilter(
-  use: keyof typeof RULES_BY_USE,
-  arch: NodeJS.Architecture = process.arch
-): Buffer | undefined {
-  const known = ARCHITECTURES[arch]
+export function seccompFilter(use: keyof typeof RULES_BY_USE, hasGpus = false): Buffer | undefined {
+  const known = ARCHITECTURES[process.arch]
   if (known === undefined) return undefined
   const returnIf = (code: number, value: number, action: number): Instruction[] => [
     [code, 0, 1, value],
@@ -327,7 +330,7 @@ export function seccompFilter(
     ...returnIf(IF_AT_LEAST, FIRST_UNKNOWN_SYSCALL, ERROR | ENOSYS),
     ...returnIf(IF_EQUAL, CLONE3, ERROR | ENOSYS),
     ...known.forbidden.flatMap(number => returnIf(IF_EQUAL, number, ERROR | EPERM)),
-    ...[...SECCOMP_DENY_RULES, ...RULES_BY_USE[use]].flatMap(refusal => instructionsOf(refusal, known)),
+    ...[...denyRules(hasGpus), ...RULES_BY_USE[use]].flatMap(refusal => instructionsOf(refusal, known)),
     [LOAD, 0, 0, NUMBER],
     ...listed.flatMap(number => returnIf(IF_EQUAL, number, ALLOW)),
     [RETURN, 0, 0, use === 'runner' ? ERROR | ENOSYS : ALLOW]

@@ -9,8 +9,10 @@ export interface TaskNeeds {
   readonly memoryMiB: number
   /** default: its share of the offered cores */
   readonly cores?: number | undefined
-  /** how many it has to itself; default 0 */
+  /** a fraction for a share of one; default 0 */
   readonly gpus?: number
+  /** it cannot start again, so it keeps its GPUs while it is suspended */
+  readonly isUnrepeatable?: boolean
   readonly share?: JobShare
   /** see `Contender` */
   readonly hasTurn?: boolean

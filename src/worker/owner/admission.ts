@@ -39,7 +39,7 @@ const QUOTAS: readonly string[] = ['DISK_QUOTA', 'TRAFFIC_QUOTA']
 export const LATE_MS = 2000
 /** When a task ends while other jobs wait, its job competes for the slot this long, until its next task is here. */
 const RESERVATION_MS = 500
-/** Floating-point tolerance for sums of cores and slots. */
+/** Floating-point tolerance for sums of cores, slots and GPUs. */
 const EPSILON = 1e-6
 
 /** Platforms without a cgroup CPU limit. */
@@ -75,7 +75,8 @@ export interface AdmissionPermit {
 /**
  * Decides which tasks run, whichever scheduler sent them. A free slot goes to the job that `FairShare` picks, and a
  * task whose GPUs are taken waits without one. When the owner allows less than is running, the oldest tasks continue;
- * the newest are suspended, then evicted after a timeout.
+ * the newest are suspended, then evicted after a timeout. A suspended process keeps its GPU memory, so a task is
+ * evicted at once when the owner wants its GPU back.
  */
 export class Admission {
   /** the machine's GPUs */
@@ -113,6 +114,10 @@ export class Admission {
 
   get slots(): number {
     return this.#slots
+  }
+
+  get lendsGpus(): boolean {
+    return !this.#limits.suspended && this.#limits.gpus !== false
   }
 
   /** Offered memory that other tasks leave for warm processes, busy or idle. */
@@ -163,7 +168,7 @@ export class Admission {
   #describeWait({ gpus = 0, share }: TaskNeeds): string {
     if (this.#limits.suspended) return this.#limits.reason?.text ?? 'it is paused'
     const holders = this.#entries.filter(({ hasSlot }) => hasSlot)
-    const lacksGpus = gpus > 0 && gpusOf(holders) + gpus > this.gpuCount()
+    const lacksGpus = gpus > 0 && gpusOf(holders) + gpus > this.gpuCount() + EPSILON
     const rivals = lacksGpus ? holders.filter(entry => gpusOf([entry]) > 0) : holders
     const names = rivals.flatMap(({ needs }) => (needs?.share?.job === share?.job ? [] : nameOf(needs)))
     const users = [...new Set(names)].join(', ') || 'this job'
@@ -237,9 +242,14 @@ export class Admission {
     // a command starts as soon as its gate opens, also on a fraction of a slot
     for (const [i, entry] of open.entries())
       if (!entry.hasSlot && (i < this.#slots || entry.needs?.kind === 'command')) entry.moveTo('placed')
-    // the other GPU tasks may be waiting for this one's device
-    const withGpu = open.find(entry => gpusOf([entry]) > 0)
-    this.#inSlots = open.filter(entry => gpusOf([entry]) === 0 || entry === withGpu).slice(0, this.#slots)
+    // the other GPU tasks may be waiting for the first one's device
+    let shares = 0
+    const hasDevice = (entry: Entry): boolean => {
+      const isFirst = shares === 0
+      shares += gpusOf([entry])
+      return isFirst || shares <= 1 + EPSILON
+    }
+    this.#inSlots = open.filter(entry => gpusOf([entry]) === 0 || hasDevice(entry)).slice(0, this.#slots)
   }
 
   /**
@@ -296,7 +306,7 @@ export class Admission {
       const wanted = gpusOf([entry])
       if (wanted === 0) return true
       // One that asks for more than there are goes on to its error. One that waits keeps later ones from starving it.
-      const fits = taken === 0 || taken + wanted <= this.gpuCount()
+      const fits = taken === 0 || taken + wanted <= this.gpuCount() + EPSILON
       taken += wanted
       return fits
     })
@@ -377,10 +387,15 @@ export class Admission {
     if (isOpen && entry.stage === 'queued') entry.moveTo('admitted')
     // an unstarted task waiting behind others is queued, not suspended
     this.#setSuspended(entry, !isOpen && (entry.stage !== 'queued' || this.#limits.suspended))
-    if (!isOpen && this.#limits.release) this.#evict(entry)
+    if (!isOpen && (this.#limits.release || this.#owesGpus(entry))) this.#evict(entry)
     if (entry.isOpen === isOpen) return
     entry.isOpen = isOpen
     for (const listener of [...entry.listeners]) listener()
+  }
+
+  #owesGpus({ needs, stage }: Entry): boolean {
+    if (this.lendsGpus || needs === undefined || stage === 'queued') return false
+    return usesGpu(needs) && needs.isUnrepeatable !== true
   }
 
   #setSuspended(entry: Entry, isSuspended: boolean): void {
@@ -403,7 +418,7 @@ export class Admission {
     entry.timer = setTimeout(() => this.#onLongSuspension(entry), MEMORY_CHECK_MS)
   }
 
-  /** A paused task keeps its progress until the owner needs its memory or GPU. */
+  /** A paused task keeps its progress until the owner needs its memory. */
   #mayStayInMemory({ needs, hasSlot, isPreempted }: Entry): boolean {
     if (needs?.mayPause !== true || !hasSlot || isPreempted || !this.#isWithinLimits(needs)) return false
     const heldMiB = memoryOf(this.#entries.filter(other => other.hasSlot))

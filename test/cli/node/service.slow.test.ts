@@ -28,7 +28,7 @@ const SPEC: ServiceSpec = {
   stopSeconds: 55,
   onlyLends: true,
   namespaces: true,
-  setuidBwrap: false,
+  needsSetuid: false,
   systemd: 252
 }
 
@@ -63,7 +63,7 @@ describe('a systemd unit', () => {
   it('uses restart backoff where supported, and omits hardening that breaks sandboxes', () => {
     expect(systemdUnit({ ...SPEC, systemd: 255 })).toContain('RestartSteps=')
     expect(systemdUnit(SPEC)).not.toContain('RestartSteps=')
-    expect(systemdUnit({ ...SPEC, setuidBwrap: true })).not.toMatch(
+    expect(systemdUnit({ ...SPEC, needsSetuid: true })).not.toMatch(
       /NoNewPrivileges|RestrictSUIDSGID|ProtectSystem|LockPersonality/
     )
     expect(systemdUnit({ ...SPEC, namespaces: false })).not.toContain('ProtectSystem')
@@ -164,6 +164,14 @@ describe.skipIf(process.platform !== 'linux')('nightshift service', () => {
   it.each(['1', ''])("keeps its owner's choice of GPUs: %j", async cards => {
     const { stdout } = await nightshift({ CUDA_VISIBLE_DEVICES: cards }, 'install', '--dry-run', 'worker')
     expect(stdout).toContain(`Environment="CUDA_VISIBLE_DEVICES=${cards}"`)
+  })
+
+  it("lets NVIDIA's set-uid helper create the device nodes after a reboot", async () => {
+    const bin = await folder({ 'nvidia-modprobe': '' })
+    await chmod(join(bin, 'nvidia-modprobe'), 0o4644)
+    const { stdout } = await nightshift({ PATH: `${bin}:/usr/bin:/bin` }, 'install', '--dry-run', 'worker')
+    expect(stdout).toContain('TasksMax=8192')
+    expect(stdout).not.toMatch(/NoNewPrivileges|LockPersonality|SystemCallArchitectures|ProtectSystem/)
   })
 
   it("hardens only a service that runs none of its owner's commands", async () => {

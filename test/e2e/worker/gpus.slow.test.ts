@@ -1,5 +1,7 @@
-import { readFile, writeFile } from 'node:fs/promises'
+import { readdir, readFile, writeFile } from 'node:fs/promises'
+import { processCmdline } from '../../../src/runtime/processes.ts'
 import { afterAll, beforeAll, expect, it } from 'vitest'
+import { until } from '../../support/command.ts'
 import { SHOW_GPUS, StandInGpus } from '../../support/gpus.ts'
 import { UserMachines } from '../../support/user-machines.ts'
 
@@ -19,6 +21,13 @@ beforeAll(async () => {
 })
 afterAll(async () => await user.close())
 
+/** The processes that the test of a pause has started. */
+async function sleepers(): Promise<readonly number[]> {
+  const pids = (await readdir('/proc')).map(Number).filter(Number.isInteger)
+  const commands = await Promise.all(pids.map(async pid => (await processCmdline(pid)).join(' ').trim()))
+  return pids.filter((_, index) => commands[index] === `sleep 99.${process.pid}`)
+}
+
 it('runs one command per GPU, even with a higher -j', async () => {
   const command =
     'g=$CUDA_VISIBLE_DEVICES; mkdir busy$g && touch seen$g && until [ -e seen0 -a -e seen1 ]; do sleep 0.1; done'
@@ -27,6 +36,28 @@ it('runs one command per GPU, even with a higher -j', async () => {
     IN_PROJECT
   )
   expect(output).toMatch(/^([01]\n){6}$/)
+})
+
+it('runs the commands with shares of a GPU on one device, and shows what they reserve', async () => {
+  const show = 'nightshift node list --output json | grep -o \'"gpusInUse": *0.5\' >/dev/null'
+  const command = 'touch share{}; until [ -e shown ]; do sleep 0.1; done; echo $CUDA_VISIBLE_DEVICES'
+  const script = `nightshift map --gpus 0.25 -j2 --in-place '${command}' ::: 1 2 &
+    until [ -e share1 -a -e share2 ] && ${show}; do sleep 0.2; done; touch shown; wait $!`
+  expect(await user.output(script, IN_PROJECT)).toBe('0\n0\n')
+})
+
+it.each(['', '--isolated'])('ends a task of "map %s" with a GPU at a pause, and runs it again later', async option => {
+  const job = user.output(
+    `nightshift map ${option} --gpus 0.5 'sleep 9{}.${process.pid} || true; echo done' ::: 9`,
+    IN_PROJECT
+  )
+  await until(async () => (await sleepers()).length > 0)
+  await user.output('nightshift node pause')
+  await until(async () => (await sleepers()).length === 0)
+  await user.output('nightshift node resume')
+  await until(async () => (await sleepers()).length > 0)
+  for (const pid of await sleepers()) process.kill(pid)
+  expect(await job).toBe('done\n')
 })
 
 it("respects the caller's CUDA_VISIBLE_DEVICES in the sandbox", async () => {

@@ -121,7 +121,9 @@ describe('containerSpec', () => {
       { ...PLAN, devices: [0, 2].map(gpuAccess), runtime: 'runsc' },
       WITH_TOOLKIT
     )
-    expect(host?.DeviceRequests).toEqual([{ Driver: '', DeviceIDs: ['GPU-0', 'GPU-2'], Capabilities: [['gpu']] }])
+    expect(host?.DeviceRequests).toEqual([
+      { Driver: '', DeviceIDs: ['GPU-0', 'GPU-2'], Capabilities: [['gpu', 'compute', 'utility', 'video']] }
+    ])
     expect(host).toMatchObject({ Runtime: 'runsc' })
   })
 

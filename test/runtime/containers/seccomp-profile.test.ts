@@ -12,9 +12,13 @@ const [ALLOWED, REFUSED, MISSING] = ['SCMP_ACT_ALLOW', 'SCMP_ACT_ERRNO', 'SCMP_A
 
 /** The actions of all matching rules, as engines apply rules in any order. */
 function actionFor(name: string, ...given: readonly number[]): string {
+  return actionIn(syscalls, name, given)
+}
+
+function actionIn(rules: readonly Rule[], name: string, given: readonly number[]): string {
   const fits = ({ index, value, valueTwo, op }: Rule['args'][number]): boolean =>
     op === 'SCMP_CMP_GT' ? (given[index] ?? 0) > value : ((given[index] ?? 0) & value) >>> 0 === valueTwo
-  const actions = syscalls.filter(rule => rule.names.includes(name) && rule.args.every(fits)).map(rule => rule.action)
+  const actions = rules.filter(rule => rule.names.includes(name) && rule.args.every(fits)).map(rule => rule.action)
   return [...new Set(actions)].join(' or ') || defaultAction
 }
 
@@ -53,6 +57,11 @@ describe('the container seccomp profile', () => {
     expect(actionFor('clone', 0x3d0f00)).toBe(ALLOWED)
     expect(notAllowed(8, flags => actionFor('memfd_create', 0, flags))).toEqual([4, 5, 6, 7])
     for (const name of ['fallocate', 'io_setup']) expect(actionFor(name)).toBe(REFUSED)
+  })
+
+  it('lets a task with GPUs call fallocate only in the mode that its file size limit bounds', () => {
+    const withGpus = (JSON.parse(seccompProfile(true)) as { syscalls: Rule[] }).syscalls
+    expect([0, 1, 16].map(mode => actionIn(withGpus, 'fallocate', [3, mode]))).toEqual([ALLOWED, REFUSED, REFUSED])
   })
 
   it('compares each argument once per rule, as engines OR repeated comparisons', () => {

@@ -127,13 +127,28 @@ describe('Admission', () => {
     expect(used()).toEqual([1, false, false])
   })
 
-  it('suspends or releases GPU tasks when the owner reclaims the GPU', () => {
+  it('admits as many shares as the GPUs hold', () => {
+    const admission = Object.assign(new Admission(20, { ...ALL, tasks: 20 }), { gpuCount: () => 1 })
+    const passes = Array.from({ length: 11 }, () => admission.enter({ ...wasm(1), kind: 'command', gpus: 0.1 }))
+    expect(passes.map(({ gate }) => gate.isOpen)).toEqual([...Array(10).fill(true), false])
+  })
+
+  it('ends GPU tasks at a pause, except those that cannot start again', () => {
+    const admission = new Admission(4, ALL)
+    const needs = [{ gpus: 0.5, mayPause: true }, { gpus: 0.5, kind: 'command', isUnrepeatable: true }, {}] as const
+    const passes = needs.map(more => admission.enter({ ...wasm(1), ...more }))
+    admission.set({ ...ALL, suspended: true, reason: reason('OWNER_PAUSED', 'paused') })
+    expect(passes.map(({ why }) => why()?.code)).toEqual(['OWNER_PAUSED', undefined, undefined])
+    for (const pass of passes) pass.leave()
+  })
+
+  it('ends GPU tasks when the owner reclaims the GPU', () => {
     const admission = new Admission(4, ALL, 60_000)
     const [begun, other] = [admission.enter({ ...wasm(1), gpus: 1 }), admission.enter(wasm(1))]
     admission.set({ ...ALL, gpus: false })
     const late = admission.enter({ ...wasm(1), gpus: 1 })
     expect([begun, other, late].map(({ gate, givesUp }) => [gate.isOpen, givesUp.aborted])).toEqual([
-      [false, false],
+      [false, true],
       [true, false],
       [false, true]
     ])

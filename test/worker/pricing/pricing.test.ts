@@ -33,6 +33,15 @@ const ID = 'j-aaaaaaaaaaaaaaaa'
 const never = new AbortController().signal
 
 describe("an owner's prices", () => {
+  it.each([
+    ['share=0.25', 2n],
+    ['>=12GiB share=0.25', 4n]
+  ])('follow the part of a GPU that %s reserves', (selector, price) => {
+    const share = { ...needs, gpuCount: 0, gpus: [selector] }
+    const devices = [{ model: 'RTX 4090', vramMiB: 24 * 1024 }]
+    expect(tariffPrice(share, HOUR_MS, { core: 0, gib: 0, gpu: 8 }, devices)).toBe(price * UNITS_PER_BYC)
+  })
+
   it('can be a tariff for each resource', () => {
     expect(tariffPrice(needs, HOUR_MS, { core: 1, gib: 0.5, gpu: 10 })).toBe(14n * UNITS_PER_BYC)
     expect(tariffPrice({ ...needs, gpuCount: 0 }, HOUR_MS, { core: 0.75, gib: 0.25, gpu: 9 })).toBe(

@@ -65,6 +65,7 @@ spec:
   containers:
     - name: worker
       {{- include "nightshift.container" . | nindent 6 }}
+        - { name: shm, mountPath: /dev/shm }
       args:
         - join
         - --ephemeral
@@ -92,6 +93,8 @@ spec:
   volumes:
     - { name: data, emptyDir: { sizeLimit: {{ $workers.scratch }} } }
     - { name: tmp, emptyDir: { sizeLimit: {{ $workers.scratch }} } }
+    # The default of 64 MiB is too small for PyTorch's data loaders and NCCL.
+    - { name: shm, emptyDir: { medium: Memory, sizeLimit: {{ div (int $workers.memoryMiB) 2 }}Mi } }
     - name: credentials
       secret:
         secretName: {{ include "nightshift.secret" . }}
