@@ -1,4 +1,4 @@
-"""Prints one measurement of python.ts as JSON: calls SYSTEM, state SYSTEM, search BACKEND or stream COUNT."""
+"""Prints one measurement of python.ts as JSON: calls SYSTEM [PROCESSES], state SYSTEM, search BACKEND or stream COUNT."""
 
 import contextlib
 import functools
@@ -24,26 +24,26 @@ def identity(i: int) -> int:
 
 
 @contextlib.contextmanager
-def started(system: str) -> Iterator[Run]:
-    """Yields a function that submits calls one by one to two processes, and then waits for them all."""
+def started(system: str, processes: int = 2) -> Iterator[Run]:
+    """Yields a function that submits calls one by one to the processes, and then waits for them all."""
     if system == "ray":
         import ray
 
         with (
             tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as scratch,
-            ray.init(num_cpus=2, include_dashboard=False, logging_level="ERROR", _temp_dir=scratch),
+            ray.init(num_cpus=processes, include_dashboard=False, logging_level="ERROR", _temp_dir=scratch),
         ):
             remote = ray.remote(identity)
             yield lambda count: ray.get([remote.remote(i) for i in range(count)])
     elif system == "dask":
         from distributed import Client
 
-        with Client(n_workers=2, threads_per_worker=1, host="127.0.0.1", dashboard_address=None) as client:
+        with Client(n_workers=processes, threads_per_worker=1, host="127.0.0.1", dashboard_address=None) as client:
             yield lambda count: client.gather([client.submit(identity, i, pure=False) for i in range(count)])
     else:
         import nightshift
 
-        with ProcessPoolExecutor(2) if system == "pool" else nightshift.Executor(2) as pool:
+        with ProcessPoolExecutor(processes) if system == "pool" else nightshift.Executor(processes) as pool:
             yield lambda count: [future.result() for future in [pool.submit(identity, i) for i in range(count)]]
 
 
@@ -53,8 +53,8 @@ def seconds_of(run: Run, count: int) -> float:
     return time.perf_counter() - start
 
 
-def calls(system: str) -> dict[str, Any]:
-    with started(system) as run:
+def calls(system: str, processes: str = "2") -> dict[str, Any]:
+    with started(system, int(processes)) as run:
         run(500)
         per_second = CALLS[system] / min(seconds_of(run, CALLS[system]) for _ in range(2))
         round_trip = statistics.median(seconds_of(run, 1) for _ in range(ROUND_TRIPS))
@@ -119,4 +119,4 @@ def search(backend: str) -> dict[str, Any]:
 
 if __name__ == "__main__":
     parts = {"calls": calls, "state": state, "stream": stream, "search": search}
-    print(json.dumps(parts[sys.argv[1]](sys.argv[2])))
+    print(json.dumps(parts[sys.argv[1]](*sys.argv[2:])))
