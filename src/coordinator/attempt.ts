@@ -76,6 +76,10 @@ interface Lease {
   isDoubted?: true
   /** leased when no worker could take the chunk within its credit limit */
   readonly isExtra?: true
+  /** it was allowed to share a process with other chunks; see verification/warm-runs.ts */
+  readonly mayBeWarm?: true
+  /** a reference run after the same chunks as the attempt with this epoch */
+  readonly replays?: number
   /** empty for reference runs and own workers, which are free */
   readonly holdId: string
   readonly leasedAt: number

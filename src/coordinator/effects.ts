@@ -16,7 +16,15 @@ export type CoordinatorEffect =
   | { readonly kind: 'fetch-input'; readonly jobId: string }
   | { readonly kind: 'ingest'; readonly jobId: string }
   | { readonly kind: 'partition'; readonly jobId: string; readonly run: number }
-  | { readonly kind: 'run-reference'; readonly attempt: AttemptId; readonly delayMs?: number }
+  | {
+      readonly kind: 'run-reference'
+      readonly attempt: AttemptId
+      readonly delayMs?: number
+      /** it may share a process with the job's other reference runs */
+      readonly isWarm?: true
+      /** a new warm process handles these chunks first */
+      readonly after?: readonly number[]
+    }
   /** `files` is the whole result */
   | {
       readonly kind: 'log-ignored-files'

@@ -61,6 +61,8 @@ export interface Chunk {
   disputed: boolean
   /** its single result is audited: by another proven worker, or by a reference run */
   audit?: 'any' | 'trusted'
+  /** its further runs get a process of their own */
+  runsCold?: true
   /** verifiers drawn since the first reveal, in order; see verification/collusion/ */
   drawn?: readonly string[]
   /** fewer than half the hosts were available at one of these draws */
@@ -302,6 +304,10 @@ export interface JobRecord {
   readonly risk: number
   /** two reference runs of this chunk differed. `isReplaced`: a retry changed the app, and kept results of that one */
   nondeterministic?: { readonly chunk: number; readonly isReplaced?: true }
+  /** the latest routine comparison of a warm result with a cold run: the app's hash, and the results until then */
+  coldCheck?: { readonly app: string; readonly chunk: number; readonly verified: number }
+  /** this chunk showed that warm results depend on earlier chunks, so the job runs cold */
+  leftoverState?: { readonly chunk: number; readonly isProved: boolean }
   /** two reference runs differed only in metadata, so the job got a tolerance of 0 */
   ignoresMetadata?: true
   /** the latest results that differed */
@@ -406,6 +412,8 @@ export interface WorkerTally {
   contradictedBy?: Set<string>
   /** why the app failed on a chunk that others can run */
   failsAlone?: Reason
+  /** one of its warm results was wrong */
+  runsCold?: true
 }
 
 /** A worker's expired leases in one job since its last result. */
@@ -513,6 +521,8 @@ export interface LiveState {
   readonly paidPaces: Map<string, number>
   /** mean duration and count of those results, by host */
   readonly paidTimes: Map<string, { readonly meanMs: number; readonly count: number }>
+  /** by host: the set-up time of those results for each slot, and the longest; see billing/setup-pay.ts */
+  readonly setupTimes: Map<string, { readonly totalMs: number; readonly longestMs: number }>
 
   // verification
   /** the drawn verifier by chunk; the chunk is reserved for it meanwhile */
@@ -548,6 +558,10 @@ export interface LiveState {
     /** no chunk can be decided unless guests agree with other classes */
     readonly areNeeded: boolean
   }
+  /** hosts with a wrong result that leftover state could explain */
+  hostsBlamingState?: Set<string>
+  /** the job has gone cold, and its warm results are withdrawn or under review */
+  hasNoWarmResults?: true
   /** a reference run was repeated at a later time */
   hasDelayedRepeat?: true
   /** chunks that have failed for want of a verdict since the result checker last gave one */

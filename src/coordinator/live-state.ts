@@ -36,6 +36,7 @@ export function newLiveState(): LiveState {
     outcomes: new Map(),
     hostMs: new BoundedMap(MAX_TRACKED_HOSTS),
     paidPaces: new BoundedMap(MAX_TRACKED_HOSTS),
+    setupTimes: new BoundedMap(MAX_TRACKED_HOSTS),
     paidTimes: new BoundedMap(MAX_TRACKED_HOSTS)
   }
 }

@@ -244,7 +244,7 @@ function noChunkToLease(turn: Turn, job: Job): Reason | undefined {
   if (canRunReference(state, job) && !mayRunReference(state, job))
     return reason(
       'TOO_FEW_WORKERS',
-      `chunk ${stuck.index} waits for a run on the coordinator, which is busy with another`
+      `chunk ${stuck.index} waits for a run on the coordinator, whose cores or memory are in use`
     )
   return reason(
     'TOO_FEW_WORKERS',

@@ -282,6 +282,8 @@ export const LIMITS = {
   wastedAttemptsPerUser: 4096,
   /** Memory for payment receipts | host | Only workers that have earned the base credit get work */
   receiptByteRate: { perSecond: 100, burst: 32 * 1024 * 1024, maxDebtMs: Infinity },
+  /** Earlier chunks of a warm process that are replayed before a strike | result | No strike; the worker runs cold */
+  warmHistory: 32,
 
   // Untrusted coordinators of a worker
   /** Leases that never run; the burst grows with the slots | host | Leases are declined */

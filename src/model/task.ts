@@ -75,6 +75,10 @@ export interface Task {
   readonly host?: HostTask
   /** it may share a process with other chunks of its job; see `WarmPool` */
   readonly isWarm?: boolean
+  /** only if warm: the number of its chunk, for `Usage.after` */
+  readonly chunk?: number
+  /** only if warm: the owner's app in the owner's job, which may be watched and read in cheaper ways */
+  readonly isTrusted?: boolean
   /** On host and docker: called when its directories exist. What it returns is awaited before they are removed. */
   readonly attach?: (dirs: SandboxDirs) => Promise<() => Promise<void>>
   /** On host and docker: returns the `CHECKPOINT_DIR`, which the caller keeps. `create` makes one of this size. */
@@ -186,6 +190,10 @@ export interface Usage {
   readonly peakMemoryBytes: number
   /** size of its result files; 0 when there are none or the executor does not count them */
   readonly outputBytes?: number
+  /** the part of `wallMs` that went into a warm app's set-up */
+  readonly setupMs?: number
+  /** the latest chunks that its warm process had handled before, oldest first */
+  readonly after?: readonly number[]
 }
 
 /** The cause of a failure: the app (it fails everywhere), this node, or the connection. */

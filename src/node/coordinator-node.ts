@@ -8,6 +8,9 @@ import { imageBlobStore, jobsWithInput } from '../coordinator/io/content/job-con
 import { JobContentLocks } from '../coordinator/io/content/job-locks.ts'
 import { contentOfLeases, secretsOfLeases } from '../coordinator/io/content/served-content.ts'
 import type { CoordinatorIo } from '../coordinator/io/coordinator-io.ts'
+import { maxReferenceRuns } from '../coordinator/verification/local-checks.ts'
+import { SANDBOX_IDLE_MS } from '../runtime/idle-timeout-executor.ts'
+import { WarmPool } from '../runtime/warm/warm-pool.ts'
 import { EffectRunner } from '../coordinator/io/effect-runner.ts'
 import { ImageCredentials } from '../coordinator/io/image-credentials.ts'
 import { imagesInUse } from '../coordinator/io/job-images.ts'
@@ -236,6 +239,14 @@ function ioOf(data: CoordinatorData, storage: Storage, later: Later): Coordinato
   const changes = new JobListeners()
   const reserve = new DiskReserve(dataDir)
   const waits = new JobWaits({ state, clock: systemClock, reserve, post: event => later.loop().post(event) })
+  const pool = new WarmPool({
+    slots: maxReferenceRuns(state.config.cores ?? 1),
+    memoryMiB: () => memoryMiB,
+    // a job's checks can be far apart
+    idleMs: SANDBOX_IDLE_MS,
+    isWanted: ({ env }) => !state.unfinishedJobs.values().some(({ record }) => record.id === env['JOB_ID'])
+  })
+  data.opened.add('warm processes', pool)
   const io: Omit<CoordinatorIo, 'storage'> = {
     state,
     store,
@@ -246,6 +257,7 @@ function ioOf(data: CoordinatorData, storage: Storage, later: Later): Coordinato
     transport: { ...transport, fetch: withColocatedFetch(transport.fetch, blobs, options.beside ?? []) },
     transfers,
     executors,
+    pool,
     caches,
     unsandboxedForOwner: options.allowProcessIsolation !== true,
     memoryMiB,

@@ -2,6 +2,7 @@ import './protons-patches.ts'
 import * as varint from 'uint8-varint'
 import { type Reason, reason, type ReasonCode } from '../model/reasons.ts'
 import type { BlobRef } from '../model/services.ts'
+import type { Usage } from '../model/task.ts'
 import * as wire from './control.ts'
 
 type Body = keyof wire.Message
@@ -90,4 +91,8 @@ export function inOneLine(text: string): string {
 export function failureFromWire(sent: wire.Reason | undefined): Reason {
   const code = sent?.code.replaceAll(/[^A-Z0-9_]/g, '?') ?? 'CANCELLED'
   return reason(code as ReasonCode, sent?.text ?? 'gave no reason')
+}
+
+export function usageFromWire({ history, ...usage }: wire.UsageReport): Usage {
+  return history === undefined ? usage : { ...usage, after: history.chunks }
 }

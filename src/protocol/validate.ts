@@ -302,6 +302,8 @@ function failed(value: wire.Failed): void {
 function usage(field: string, value: wire.UsageReport): void {
   for (const name of ['wallMs', 'cpuMs', 'peakMemoryBytes', 'outputBytes'] as const)
     integer(`${field}.${name}`, value[name])
+  integer(`${field}.setupMs`, value.setupMs ?? 0)
+  count(`${field}.history`, value.history?.chunks ?? [], LIMITS.warmHistory)
 }
 
 function log(value: wire.Log): void {

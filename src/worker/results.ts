@@ -266,12 +266,14 @@ function shown({ id, outcome }: FinishedAttempt, attestation: string): Reveal {
   }
 }
 
-function usageToWire({ wallMs, cpuMs, peakMemoryBytes, outputBytes = 0 }: Usage) {
+function usageToWire({ wallMs, cpuMs, peakMemoryBytes, outputBytes = 0, setupMs, after }: Usage) {
   return {
     wallMs: Math.round(wallMs),
     cpuMs: Math.round(cpuMs),
     peakMemoryBytes: Math.round(peakMemoryBytes),
-    outputBytes
+    outputBytes,
+    ...(setupMs === undefined ? {} : { setupMs: Math.round(setupMs) }),
+    ...(after === undefined ? {} : { history: { chunks: [...after] } })
   }
 }
 

@@ -198,9 +198,9 @@ export class TaskRunner {
     }
   }
 
-  /** Only the owner's app, in the owner's job, may outlive its task. */
-  #isWarm({ warm, coordinator, cacheUser }: LeasedTask): boolean {
-    return warm === true && cacheUser === coordinator && this.#services.policyOf(coordinator).hasOwnerAccess
+  /** Only the owner's app in the owner's job has the coordinator itself as its user. */
+  #isTrusted({ coordinator, cacheUser }: LeasedTask): boolean {
+    return cacheUser === coordinator && this.#services.policyOf(coordinator).hasOwnerAccess
   }
 
   async #secretsOf({ coordinator, id }: LeasedTask, { spec }: JobBundle, signal: AbortSignal): Promise<Variables> {
@@ -295,7 +295,7 @@ export class TaskRunner {
       memoryMiB,
       cores,
       gpus: gpuCountOf(gpus, this.#services.gpus?.devices()),
-      isWarm: this.#isWarm(ready.task)
+      isWarm: ready.task.warm === true
     }
     const permit = admission.enter({ ...needs, mayPause: true, ...shareOfLease(ready.task) }, signal)
     this.#permits.set(ready.key, permit)
@@ -361,7 +361,7 @@ export class TaskRunner {
         },
         limits,
         ...(task.cacheUser === undefined ? {} : this.#services.caches?.forTask(task.cacheUser, { ...spec, limits })),
-        isWarm: this.#isWarm(task),
+        ...(task.warm && { isWarm: true, chunk, isTrusted: this.#isTrusted(task) }),
         cpus: task.cpus,
         ...platformSettings(ready, policyOf(task.coordinator).hasOwnerAccess)
       },

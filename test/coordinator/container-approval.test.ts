@@ -24,6 +24,12 @@ it.each([
   bench.io.state.jobs.set(id, job)
   const run = vi.fn<Executor['run']>().mockResolvedValue(withoutRun(cancelledFailure()))
   const io = { ...bench.io, executors: new Map([['docker', { exposure, run } as unknown as Executor]]) }
-  await runReference(io, job, bench.io.blobs, { jobId: id, chunk: 0, epoch: 1 }, new AbortController().signal)
+  await runReference(
+    io,
+    job,
+    bench.io.blobs,
+    { attempt: { jobId: id, chunk: 0, epoch: 1 } },
+    new AbortController().signal
+  )
   expect(run).toHaveBeenCalledTimes(runs)
 })

@@ -78,7 +78,7 @@ it("a member's container stops running once approval is revoked", async () => {
       ioWith(exposure),
       job,
       bench.io.blobs,
-      { jobId: ID, chunk: 0, epoch: 1 },
+      { attempt: { jobId: ID, chunk: 0, epoch: 1 } },
       new AbortController().signal
     )
   expect(run).toHaveBeenCalledOnce()

@@ -11,6 +11,7 @@ import { JobListeners, JobLogs } from '../../src/coordinator/io/job-logs.ts'
 import { JobStorages } from '../../src/coordinator/io/buckets/job-storages.ts'
 import { StepProgress } from '../../src/coordinator/io/step-progress.ts'
 import { newJob } from '../../src/coordinator/jobs.ts'
+import { WarmPool } from '../../src/runtime/warm/warm-pool.ts'
 import { freshState } from '../../src/coordinator/restore.ts'
 import { type Job, type JobRecord, newChunk } from '../../src/coordinator/job-state.ts'
 import { BORROWED, CHUNKS, RESULTS } from '../../src/coordinator/tables.ts'
@@ -67,6 +68,7 @@ export class Bench {
       ),
       store,
       reserve: new DiskReserve(dir),
+      pool: new WarmPool({ slots: 1, memoryMiB: () => Infinity }),
       archive: { append: () => Promise.reject(new Error('nothing is archived here')), pieces: async function* () {} },
       blobs,
       transport: {

@@ -7,11 +7,14 @@ import { paidRead } from './jobs.ts'
 import type { SimulatedNetwork } from './network.ts'
 import { fileOf } from './simulated-worker.ts'
 import { judgeResults, type ResultKind } from './verdicts.ts'
+import { type Leftover, reportedHistory, WarmProcesses } from './warm-processes.ts'
 
 export interface IoOptions {
   readonly fetchMs?: number
   /** Selects the chunks whose result differs on every run. */
   readonly erratic?: (chunk: number) => boolean
+  /** How a warm process's earlier chunks change its results. */
+  readonly leftover?: Leftover | undefined
   readonly brokenResultChecker?: boolean
   /** `WorkerBehaviour.bits` for reference runs. */
   readonly bits?: string
@@ -23,6 +26,7 @@ export interface IoOptions {
 export class SimulatedCoordinatorIo {
   /** How the app's result checker would classify each result hash. */
   readonly resultKinds = new Map<string, ResultKind>()
+  readonly processes = new WarmProcesses()
   /** Hashes of results whose files the coordinator has fetched. */
   readonly #fetched = new Set<string>()
   /** The same by job, with long tasks. Their workers need not be online any more. */
@@ -50,9 +54,18 @@ export class SimulatedCoordinatorIo {
     if (effect.kind === 'run-reference') {
       const { attempt } = effect
       const own = fileOf(attempt.chunk, this.#options.erratic?.(attempt.chunk) === true, `coordinator/${attempt.epoch}`)
-      const files = [this.#options.bits === undefined ? own : fileOf(attempt.chunk, true, `bits ${this.#options.bits}`)]
-      this.resultKinds.set(resultHash({ exitCode: 0, files }), 'right')
-      const outcome = { ok: true, value: resultHash({ exitCode: 0, files }), files } as const
+      const cold = this.#options.bits === undefined ? own : fileOf(attempt.chunk, true, `bits ${this.#options.bits}`)
+      const earlier = effect.after ?? (effect.isWarm === true ? this.processes.run('coordinator', attempt) : [])
+      const leftover = this.#options.leftover?.(earlier)
+      const files = [leftover === undefined ? cold : fileOf(attempt.chunk, true, leftover)]
+      this.resultKinds.set(resultHash({ exitCode: 0, files }), leftover === undefined ? 'right' : 'wrong')
+      const usage = { wallMs: 0, cpuMs: 0, peakMemoryBytes: 0, ...reportedHistory(earlier) }
+      const outcome = {
+        ok: true,
+        value: resultHash({ exitCode: 0, files }),
+        files,
+        ...(earlier.length > 0 && { usage })
+      } as const
       this.#later(this.#options.longTaskMs ?? 500, () => {
         this.#network.noteBusy()
         this.#network.onCoordinator({ kind: 'reference-done', attempt, outcome })

@@ -27,7 +27,8 @@ import { checkBooks } from './channels.ts'
 import { skipKeepAlives, TICK_MS, tickIntervalMs } from './idle-time.ts'
 import { inputsOf, taskRef } from './jobs.ts'
 import { SeededRandom } from './random.ts'
-import { failure, fileOf, newWorkerState, Slots, success, taskMsOf, type WorkerBehaviour } from './simulated-worker.ts'
+import { fileOf, newWorkerState, Slots, taskMsOf, type WorkerBehaviour } from './simulated-worker.ts'
+import { SimulatedResults } from './simulated-results.ts'
 import { type IoOptions, SimulatedCoordinatorIo } from './coordinator-io.ts'
 
 const COORDINATOR = 'coordinator'
@@ -37,6 +38,8 @@ export interface SimulatedRun {
   readonly worker: string
   readonly id: AttemptId
   readonly ms: number
+  /** its lease allows a warm process */
+  readonly isWarm: boolean
   /** when it ends, unless its machine sleeps again */
   endsAt: number
   /** the time that it had left when it was cancelled or its machine died */
@@ -55,15 +58,14 @@ export class SimulatedNetwork {
   readonly trace = createHash('sha256')
   readonly executions = new Map<string, number>()
   /** Completed tasks per worker. */
-  readonly ran = new Map<string, number>()
+  readonly ran: Map<string, number>
   /** The coordinator's log messages. */
   readonly notes: string[] = []
   now = 1_000_000
   readonly #events = new SimulatedEventQueue()
   readonly #io: SimulatedCoordinatorIo
   readonly #unchecked: boolean
-  /** Selects the chunks whose result differs on every run. */
-  readonly #erratic: (chunk: number) => boolean
+  readonly #results: SimulatedResults
   #ticking = false
   /** The usual length of a task, if idle time is skipped; see idle-time.ts. */
   readonly #longTaskMs: number | undefined
@@ -75,7 +77,6 @@ export class SimulatedNetwork {
   readonly #idleSince = new Map<string, number>()
   readonly #onRun: (run: SimulatedRun) => void
   readonly #lastDelivery = new Map<string, number>()
-  readonly #failures = new Map<string, number>()
   readonly #lostReveals = new Map<string, number>()
   readonly #running = new Map<string, SimulatedRun>()
   /** When each sleeping worker wakes. */
@@ -112,8 +113,9 @@ export class SimulatedNetwork {
     this.#io = new SimulatedCoordinatorIo(this, options, key => this.#disk.get(key))
     this.#onBatch = options.onBatch ?? (() => undefined)
     this.#unchecked = options.unchecked === true
-    this.#erratic = options.erratic ?? (() => false)
     this.random = new SeededRandom(seed)
+    this.#results = new SimulatedResults(options, this.#io.resultKinds, this.random)
+    this.ran = this.#results.ran
     const config = {
       trusted: new Set(options.trusted ?? []),
       ownOnly: options.ownOnly === true,
@@ -335,8 +337,17 @@ export class SimulatedNetwork {
     if (effect.kind !== 'run') return
     const { id } = effect.task
     const key = `${name}/${effect.key}`
-    const ms = taskMsOf(behaviour, id.jobId)
-    const run: SimulatedRun = { worker: name, id, ms, endsAt: (this.#slots.get(name) as Slots).take(this.now, ms) }
+    const isWarm = effect.task.warm === true
+    const setupMs = isWarm && !this.#io.processes.has(name, id.jobId) ? (behaviour.setupMs ?? 0) : 0
+    const earlier = isWarm ? this.#io.processes.run(name, id) : []
+    const ms = taskMsOf(behaviour, id.jobId) + setupMs
+    const run: SimulatedRun = {
+      worker: name,
+      id,
+      ms,
+      isWarm,
+      endsAt: (this.#slots.get(name) as Slots).take(this.now, ms)
+    }
     this.#running.set(key, run)
     this.#onRun(run)
     this.executions.set(`${id.jobId}/${id.chunk}`, (this.executions.get(`${id.jobId}/${id.chunk}`) ?? 0) + 1)
@@ -347,7 +358,7 @@ export class SimulatedNetwork {
       this.#running.delete(key)
       this.noteBusy()
       if (behaviour.asksForPay === true) this.#fromWorker(name, { settleRequest: {} })
-      run.result = this.#resultOf(name, behaviour, id)
+      run.result = this.#results.of(name, behaviour, id, { earlier, setupMs })
       this.onWorker(name, { kind: 'task-done', key: effect.key, result: run.result, content: [] })
     }
     this.#at(run.endsAt, end)
@@ -359,33 +370,6 @@ export class SimulatedNetwork {
     this.#running.delete(key)
     run.leftMs = Math.min(run.ms, Math.max(0, run.endsAt - (this.#wakesAt.get(run.worker) ?? this.now)))
     if (this.#longTaskMs !== undefined) this.#slots.get(run.worker)?.release(run.endsAt)
-  }
-
-  #resultOf(name: string, behaviour: WorkerBehaviour, { jobId, chunk, epoch }: AttemptId): TaskResult {
-    const failed = this.#failures.get(name) ?? 0
-    if (
-      behaviour.failsWith !== undefined &&
-      (behaviour.failsOn ?? chunk) === chunk &&
-      failed < (behaviour.failures ?? Infinity)
-    ) {
-      this.#failures.set(name, failed + 1)
-      return failure(behaviour.failsWith)
-    }
-    const ran = this.ran.get(name) ?? 0
-    this.ran.set(name, ran + 1)
-    const task = { chunk, epoch, ran }
-    if (behaviour.breaks?.(task) === true) return failure('node')
-    const lie = typeof behaviour.lies === 'function' ? behaviour.lies(task) : behaviour.lies === true
-    const own = this.#erratic(chunk)
-      ? [fileOf(chunk, true, `${name}/${epoch}`)]
-      : [fileOf(chunk, lie, behaviour.coalition ?? `${name}/${epoch}`)]
-    const bits = behaviour.bits === undefined || lie ? own : [fileOf(chunk, true, `bits ${behaviour.bits}`)]
-    const files = behaviour.shows?.(bits) ?? bits
-    this.#io.resultKinds.set(
-      resultHash({ exitCode: 0, files }),
-      behaviour.garbles === true ? 'unreadable' : !lie ? 'right' : behaviour.missesNarrowly === true ? 'near' : 'wrong'
-    )
-    return success(files, behaviour.claimsMs ?? taskMsOf(behaviour, jobId), this.random.bytes(32), behaviour.platform)
   }
 
   /** Delivers after a random delay, in order per direction, as one TCP stream does. */

@@ -18,6 +18,12 @@ export interface WorkerBehaviour {
   readonly taskMs: number | ((jobId: string) => number)
   /** Reported duration. Defaults to the real one. */
   readonly claimsMs?: number
+  /** Extra time of a run that starts a warm process. */
+  readonly setupMs?: number
+  /** Reports a set-up of this length for every task. */
+  readonly claimsSetupMs?: number
+  /** Reports a history that is too long to be replayed. */
+  readonly blamesState?: boolean
   /** Concurrent tasks; others queue. If unset, it offers one slot but runs all leased tasks concurrently. */
   readonly slots?: number
   /** It has joined with `lend`, which gives the lab more credit. */

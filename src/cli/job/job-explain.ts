@@ -212,7 +212,7 @@ function costLines(costs: JobCosts, nameOf: NameOf): string[] {
     [first, 'for a first result'],
     [replicas, 'to check results or to overtake late ones'],
     [retries, 'in place of failed or lost ones'],
-    [own, 'by the coordinator itself, to decide who is right']
+    [own, 'by the coordinator itself']
   ] as const
   const spans = [
     [runMs, 'running'],

@@ -5,15 +5,25 @@ import type { Transfer } from '../../ledger/journal-entry.ts'
 import { asksToSettle, BASE_CREDIT, creditLimit } from '../../ledger/payment-channel.ts'
 import { PACE_RANGE, smoothedPace } from '../../market/estimate.ts'
 import { payFor } from '../../market/pricing.ts'
-import { type Attempt, attemptsIn, transitionAttempt, hostOf, listSize, type RevealedAttempt } from '../attempt.ts'
-import { setChunkState } from '../scheduling/attempts.ts'
+import type { Reason } from '../../model/reasons.ts'
+import {
+  type Attempt,
+  attemptsIn,
+  type EndedAttempt,
+  transitionAttempt,
+  hostOf,
+  listSize,
+  type RevealedAttempt
+} from '../attempt.ts'
+import { dropResultFiles, setChunkState } from '../scheduling/attempts.ts'
 import { presentWorkers } from '../verification/collusion/credit.ts'
 import { calibrationOf, hostDurations } from '../scheduling/estimates.ts'
-import { type Chunk, chunksAt, idOf, type Job } from '../job-state.ts'
+import { type AttemptContext, type Chunk, chunksAt, idOf, type Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 import { SHORT_LIST } from '../tables.ts'
 import type { Turn } from '../turn.ts'
 import { bookInParts, coverPay, lowerPrice } from './holds.ts'
+import { paidSetupMs, setupMsOf } from './setup-pay.ts'
 import { termsOf } from './terms.ts'
 import { billingOf } from './policy.ts'
 import { workerPolicy } from '../worker-policy.ts'
@@ -83,9 +93,12 @@ export function setPay(turn: Turn, job: Job, chunk: Chunk): void {
     if (attempt.mostMs === undefined) continue
     const ran = ranMs(attempt)
     // own workers extend unlimited credit, so a cap would let a member hide nearly free long chunks among short ones
-    const isCredible = ran <= payCapMs || !workerPolicy(turn.state, attempt.worker).limitsCredit
+    const isCapped = workerPolicy(turn.state, attempt.worker).limitsCredit
+    const isCredible = ran <= payCapMs || !isCapped
     const paidMs = isCredible ? ran : Math.min(ran, Math.max(payCapMs, guaranteedPaidMs(turn.state, job, ran)))
-    const pay = payFor(termsOf(attempt), paidMs)
+    const setupMs = setupMsOf(attempt, reportedMs(attempt))
+    const creditedMs = paidSetupMs(turn.state, job, attempt, setupMs)
+    const pay = payFor(termsOf(attempt), paidMs + (isCapped ? creditedMs : setupMs))
     coverPay(turn, { job, chunk, attempt }, pay)
     if (pay < attempt.price) released.push(...lowerPrice(job, chunk, attempt, pay))
     attempt.mostMs = undefined
@@ -176,8 +189,13 @@ function notePace({ durations, live: { paidPaces, paidTimes } }: Job, attempt: A
 }
 
 /** Reported run time, capped at the time from lease to commitment. */
-function ranMs({ usage, leasedAt, commitment }: Attempt): number {
+function reportedMs({ usage, leasedAt, commitment }: Attempt): number {
   return Math.max(0, Math.min(usage?.wallMs ?? 0, (commitment?.at ?? leasedAt) - leasedAt))
+}
+
+/** The same without a warm app's set-up. */
+function ranMs(attempt: Attempt): number {
+  return reportedMs(attempt) - setupMsOf(attempt, reportedMs(attempt))
 }
 
 /** Allowance for delivering a lease and its commitment. */
@@ -265,19 +283,43 @@ function settleChunks(turn: Turn, job: Job, chunks: readonly Chunk[]): void {
   for (const chunk of chunks) {
     removeUnpaid(turn.state, job, chunk)
     for (const attempt of attemptsIn(chunk, 'VERIFIED')) {
-      transitionAttempt<RevealedAttempt>(attempt, idOf({ job, chunk, attempt }), { state: 'SETTLED' })
+      noteSettled(turn, { job, chunk, attempt })
       // the chunk already stores the file list
       if (attempt.result.value === chunk.value) delete attempt.result.files
-      record.spent += attempt.price
-      if (attempt.network !== undefined) turn.hostsPaid.set(attempt.worker, attempt.network)
-      if (!billingOf(attempt).usesEscrow) addOwnWork(turn, job, attempt.worker, attempt.price)
-      else if (attempt.holdId !== '') addDonation(turn, attempt.worker, donatedMs(job, attempt))
     }
     setChunkState(job, chunk, 'DECIDED')
     countPaid(job)
     notePaid(turn.state, job, chunk)
     turn.saveChunk(job, chunk)
   }
+}
+
+function noteSettled(turn: Turn, found: AttemptContext): void {
+  const { job, attempt } = found
+  transitionAttempt<RevealedAttempt>(attempt, idOf(found), { state: 'SETTLED' })
+  job.record.spent += attempt.price
+  if (attempt.network !== undefined) turn.hostsPaid.set(attempt.worker, attempt.network)
+  if (!billingOf(attempt).usesEscrow) addOwnWork(turn, job, attempt.worker, attempt.price)
+  else if (attempt.holdId !== '') addDonation(turn, attempt.worker, donatedMs(job, attempt))
+}
+
+/** Pays for a revealed result that does not count, through no fault of its worker, who may run the chunk again. */
+export function payAndRevoke(turn: Turn, found: AttemptContext<RevealedAttempt>, why: Reason): void {
+  const { job, chunk, attempt } = found
+  const { holdId, epoch } = attempt
+  transitionAttempt<RevealedAttempt>(attempt, idOf(found), { state: 'VERIFIED' })
+  setPay(turn, job, chunk)
+  const ref = { job: job.record.id, chunk: chunk.index, epoch }
+  if (holdId !== '') bookInParts(turn, `settle:${escrowAccount(job.record.id)}`, [{ kind: 'post', holdId, ref }])
+  noteSettled(turn, found)
+  transitionAttempt<EndedAttempt>(attempt, idOf(found), {
+    state: 'REVOKED',
+    reason: why,
+    isPaid: true,
+    retryAtMs: turn.now
+  })
+  dropResultFiles(turn, found)
+  turn.saveChunk(job, chunk)
 }
 
 /** Capped like the pay, or a worker could sleep its way up the ranking. */

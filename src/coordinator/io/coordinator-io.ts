@@ -1,4 +1,5 @@
 import type { UserCaches } from '../../runtime/user-caches.ts'
+import type { WarmPool } from '../../runtime/warm/warm-pool.ts'
 import type { ImageLibrary } from '../../runtime/images/library.ts'
 import type { JournalArchive, Random } from '../../model/services.ts'
 import type { Executor, Variables } from '../../model/task.ts'
@@ -21,6 +22,8 @@ export interface CoordinatorIo extends StorageIo {
   readonly transport: Transport
   /** local executors, by platform */
   readonly executors: ReadonlyMap<string, Executor>
+  /** all blocks run through it, so that warm processes make room for them */
+  readonly pool: Pick<WarmPool, 'run'>
   readonly caches?: Pick<UserCaches, 'forTask'>
   /** executors without a sandbox serve only the owner's jobs */
   readonly unsandboxedForOwner?: boolean

@@ -140,7 +140,7 @@ export class EffectRunner {
               const outcome = await io.waits.withDiskSpace(
                 job.record.id,
                 signal,
-                async () => await runReference(io, job, store, effect.attempt, signal),
+                async () => await runReference(io, job, store, effect, signal),
                 run => run.status === 'fulfilled' && !run.value.ok && run.value.reason.code === 'DISK_FULL'
               )
               await io.blobs.sync()

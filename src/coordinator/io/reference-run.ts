@@ -7,12 +7,14 @@ import {
 } from '../../data/blocks/result-checker.ts'
 import { blobInputs, type EnvironmentInput } from '../../data/blocks/task-inputs.ts'
 import { resultCheckerOf } from '../../model/block.ts'
-import { asNightshiftError, type NightshiftError } from '../../model/errors.ts'
+import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
 import { fileListProblem, type FileRef, resultHash } from '../../model/files.ts'
 import type { Reason } from '../../model/reasons.ts'
 import type { ChunkStore } from '../../model/services.ts'
-import { type AttemptId, chunkTaskId, type FailureClass, type InputFile, taskId } from '../../model/task.ts'
-import type { ResultToCheck } from '../effects.ts'
+import { chunkTaskId, type FailureClass, type InputFile, taskId } from '../../model/task.ts'
+import { discardFile } from '../../runtime/warm/warm-process.ts'
+import { WarmPool } from '../../runtime/warm/warm-pool.ts'
+import type { CoordinatorEffect, ResultToCheck } from '../effects.ts'
 import type { ReferenceOutcome, ResultsChecked } from '../events.ts'
 import { chunkSeed } from '../scheduling/chunk-seed.ts'
 import { appLimits, chunkCountFor, specOfApp } from '../scheduling/task.ts'
@@ -31,19 +33,29 @@ export async function runReference(
   io: CoordinatorIo,
   job: Job,
   store: ChunkStore,
-  attempt: AttemptId,
+  { attempt, isWarm, after }: Omit<Extract<CoordinatorEffect, { kind: 'run-reference' }>, 'kind'>,
   signal: AbortSignal
 ): Promise<ReferenceOutcome> {
   const content = io.locks.openStep(job.record.id, store)
+  const ownPool =
+    after === undefined ? undefined : new WarmPool({ slots: 1, memoryMiB: () => Infinity, idleMs: Infinity })
+  const how = {
+    id: taskId(attempt),
+    cpus: pinnedCpus(io.state, job),
+    isWarm: isWarm === true || after !== undefined,
+    pool: ownPool ?? io.pool,
+    skipsQueue: true,
+    signal
+  }
   try {
+    for (const index of after ?? [])
+      await replayChunk(io, job, { index, app: job.chunks[attempt.chunk]?.app ?? 0 }, how)
     const files: FileRef[] = []
     // the sandbox reports every error of `collect` alike
     const storing: { error?: NightshiftError } = {}
     const outcome = await runBlock(io, {
-      id: taskId(attempt),
+      ...how,
       ...(await chunkTask(store, job, attempt.chunk)),
-      cpus: pinnedCpus(io.state, job),
-      signal,
       onLog: (stream, text) => io.logs.add(attempt, 'coordinator', stream, text),
       collect: async file => {
         const ref = await content.put(file.data, { signal }).catch((error: unknown) => {
@@ -70,7 +82,25 @@ export async function runReference(
     return failed('node', { code: code === 'NS_E_DISK' ? 'DISK_FULL' : 'SANDBOX_UNAVAILABLE', text: message })
   } finally {
     content.close()
+    await ownPool?.close()
   }
+}
+
+/**
+ * Runs a chunk only for what it leaves in the process.
+ * @throws if that cannot be done, as for a chunk that a worker has made up
+ */
+async function replayChunk(
+  io: CoordinatorIo,
+  job: Job,
+  { index, app }: { readonly index: number; readonly app: number },
+  how: Pick<BlockRun, 'id' | 'signal'>
+): Promise<void> {
+  if (job.chunks[index] === undefined) throw new NightshiftError('NS_E_BLOB_MISSING', `the job has no chunk ${index}`)
+  await io.storage.of(job).withChunk(index, async store => {
+    const outcome = await runBlock(io, { ...how, ...(await chunkTask(store, job, index, app)), collect: discardFile })
+    if (!outcome.ok) throw new NightshiftError('NS_E_APP_FAILED', `chunk ${index} failed: ${outcome.message}`)
+  })
 }
 
 function failed(failureClass: FailureClass, reason: Reason): ReferenceOutcome {
@@ -122,11 +152,7 @@ export async function runResultChecker(
         skipsQueue: checksInParallel(job),
         signal,
         onLog: (stream, text) => io.logs.add({ jobId: id, chunk: index, epoch: 0 }, entrypoint, stream, text),
-        collect: async file => {
-          for await (const _ of file.data) {
-            // discard scratch files
-          }
-        }
+        collect: discardFile
       })
     const opinion = await askChecker(run, dirs)
     // a moment of load on this machine must not cost a volunteer its pay
@@ -155,12 +181,14 @@ async function askChecker(
 async function chunkTask(
   store: ChunkStore,
   job: Job,
-  index: number
-): Promise<Pick<BlockRun, 'block' | 'input' | 'output' | 'env' | 'limits' | 'images'>> {
-  const spec = specOfApp(job.record.spec, job.chunks[index]?.app ?? 0)
+  index: number,
+  app = job.chunks[index]?.app ?? 0
+): Promise<Pick<BlockRun, 'block' | 'chunk' | 'input' | 'output' | 'env' | 'limits' | 'images'>> {
+  const spec = specOfApp(job.record.spec, app)
   const input = job.chunks[index]?.input ?? { sha256: '', size: 0 }
   return {
     block: spec.app,
+    chunk: index,
     input: { directory: 'TASK_DIR', files: await blobInputs([{ path: 'data.bin', ...input }], store) },
     output: 'TASK_RESULTS_DIR',
     env: chunkEnvironment({ ...job.record, spec }, index, input.sha256),

@@ -10,11 +10,12 @@ import { platformSettingsOf } from '../scheduling/task.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { Limiter } from '../../util/limits/limiter.ts'
 import { runWithCheckpoints } from '../../runtime/checkpoints/checkpointed-run.ts'
+import { maxReferenceRuns } from '../verification/local-checks.ts'
 import { pick } from '../../util/pick.ts'
 
 export interface BlockRun
   extends
-    Pick<Task, 'id' | 'input' | 'output' | 'extraFiles' | 'extraInputs' | 'limits' | 'cpus'>,
+    Pick<Task, 'id' | 'input' | 'output' | 'extraFiles' | 'extraInputs' | 'limits' | 'cpus' | 'isWarm' | 'chunk'>,
     Pick<TaskIo, 'signal' | 'collect' | 'onLog'> {
   readonly block: Block
   readonly env: EnvironmentInput
@@ -24,6 +25,8 @@ export interface BlockRun
   readonly isThrough?: boolean
   /** does not wait for the user's other runs, because the caller limits their number */
   readonly skipsQueue?: boolean
+  /** default: the coordinator's */
+  readonly pool?: CoordinatorIo['pool']
 }
 
 /**
@@ -52,7 +55,8 @@ export async function runBlock(io: CoordinatorIo, run: BlockRun): Promise<TaskOu
   // recheck: jobs survive restarts, and the owner may have restarted to disallow such containers
   if (user !== undefined) requireSandboxFor(io, user, block)
   const task: Task = {
-    ...pick(run, ['id', 'input', 'output', 'cpus', 'extraFiles', 'extraInputs']),
+    ...pick(run, ['id', 'input', 'output', 'cpus', 'extraFiles', 'extraInputs', 'isWarm', 'chunk']),
+    isTrusted: run.isWarm === true && user === io.state.config.user && block.isMembersContainer !== true,
     kind: manifest.type,
     platform: manifest.platform,
     entrypoint: manifest.entrypoint,
@@ -67,7 +71,8 @@ export async function runBlock(io: CoordinatorIo, run: BlockRun): Promise<TaskOu
   }
   const imagePart = (part: ImagePart): Promise<AsyncIterable<Uint8Array>> => Promise.resolve(io.images.part(part))
   const taskIo = { ...pick(run, ['signal', 'collect']), imagePart }
-  if (run.isThrough === true) return await runQueuedForUser(executor, user ?? '', asThroughTask(task), taskIo)
+  const { pool = io.pool } = run
+  if (run.isThrough === true) return await runQueuedForUser(executor, user ?? '', asThroughTask(task), taskIo, pool)
   // a run that checks an untrusted worker starts with an empty cache, as that worker did
   const isCheck = manifest.type === 'app' && record?.spec.config.trust !== 'local'
   const hasCache = user !== undefined && !isCheck && block.isMembersContainer !== true
@@ -77,8 +82,8 @@ export async function runBlock(io: CoordinatorIo, run: BlockRun): Promise<TaskOu
   return await runWithCheckpoints(
     async (part, partIo) =>
       run.skipsQueue === true
-        ? await executor.run(part, partIo)
-        : await runQueuedForUser(executor, user ?? '', part, partIo),
+        ? await pool.run(executor, part, partIo)
+        : await runQueuedForUser(executor, user ?? '', part, partIo, pool),
     withCache,
     { ...taskIo, ...pick(run, ['onLog']) },
     checkpointSettingsOf(manifest)
@@ -110,21 +115,27 @@ export function requireSandboxFor(io: CoordinatorIo, user: string, { manifest, i
  */
 const QUEUED_RUNS = 4
 
-/** Sampled checks run beside the queued runs, one on each core. */
+/** Reference runs and sampled checks, one on each core, run beside the queued runs. */
 export function sandboxSlots(cores: number): number {
-  return QUEUED_RUNS + cores
+  return QUEUED_RUNS + maxReferenceRuns(cores) + cores
 }
 
 /** Executors also run without a coordinator, under `engine test`. */
 const queues = new WeakMap<Executor, Limiter>()
 
 /** Runs a task after the user's earlier tasks on this executor. */
-export async function runQueuedForUser(executor: Executor, user: string, task: Task, io: TaskIo): Promise<TaskOutcome> {
+export async function runQueuedForUser(
+  executor: Executor,
+  user: string,
+  task: Task,
+  io: TaskIo,
+  pool?: CoordinatorIo['pool']
+): Promise<TaskOutcome> {
   const queue = queues.getOrInsertComputed(executor, () => new Limiter(1))
   const release = await queue.acquire({ scope: user, signal: io.signal })
   if (release === undefined) return withoutRun(cancelledFailure())
   try {
-    return await executor.run(task, io)
+    return await (pool?.run(executor, task, io) ?? executor.run(task, io))
   } finally {
     release()
   }

@@ -22,6 +22,7 @@ import type { CoordinatorState } from '../state.ts'
 import { hasUnverifiableResults } from '../verification/pipeline/summary.ts'
 import { comparesEveryResult, fixedReplicas, hasSampledChecker } from '../verification/policy.ts'
 import { accuserIn, isDistrusted, isStruck, passesFor, reputationOf } from '../verification/trust.ts'
+import { restsOnWarmRun } from '../verification/warm-runs.ts'
 import { pick } from '../../util/pick.ts'
 import { ignoresPosition } from '../../model/chunk-position.ts'
 import { checkerConfigOf, isSampled } from '../../model/checker-config.ts'
@@ -58,6 +59,8 @@ export class ReuseRules {
     if (app.obstacle !== undefined) return app.obstacle
     if (chunk.state !== 'DECIDED' || value === undefined) return 'NO_RESULT'
     if (!hasResults(this.#earlier)) return 'NOT_KEPT'
+    if (this.#earlier.leftoverState !== undefined && restsOnWarmRun(attemptsIn(chunk, 'SETTLED')))
+      return 'LESS_VERIFIED'
     if (hasEarlierRules(this.#earlier, chunk.attempts)) return 'APP_CHANGED'
     const reused = chunk.reused ?? originOf(this.#earlier.id, chunk, app)
     const result = { value, reused, risk: hasUnverifiableResults(this.#earlier) ? CERTAIN : (chunk.risk ?? CERTAIN) }

@@ -76,15 +76,8 @@ export function endAttempt(
     reason: why,
     ...(retryAtMs === undefined ? {} : { retryAtMs })
   })
-  if (attempt.result?.files !== undefined) {
-    // an untrusted worker's list can take tens of megabytes
-    if (turn.state.longLists.delete(attempt.result)) turn.write(LONG_LISTS.delete([id.jobId, id.chunk, id.epoch]))
-    delete attempt.result.files
-  }
+  dropResultFiles(turn, found)
   const value = attempt.result?.value
-  // a trickling transfer would otherwise pin its files on disk
-  if (value !== undefined && holdersOf(chunk, value).length === 0)
-    turn.effect({ kind: 'stop-fetch', jobId: id.jobId, chunk: id.chunk, value })
   // Colluders could trigger draws with a result that they then withdraw, and cheat where accomplices were drawn. Keep
   // the checks while another result remains, or they could repeatedly void those of a correct one.
   if (value !== undefined && firstResults(chunk).length === 0) demoteChecks(chunk)
@@ -124,6 +117,21 @@ export function endAttempt(
   pruneUninformative(chunk)
   if (wasLive || to === 'REJECTED') requeue(turn, job, chunk)
   turn.saveChunk(job, chunk)
+}
+
+/** Call when an attempt's result no longer counts. */
+export function dropResultFiles(turn: Turn, found: AttemptContext): void {
+  const { result } = found.attempt
+  if (result === undefined) return
+  const { jobId, chunk, epoch } = idOf(found)
+  if (result.files !== undefined) {
+    // an untrusted worker's list can take tens of megabytes
+    if (turn.state.longLists.delete(result)) turn.write(LONG_LISTS.delete([jobId, chunk, epoch]))
+    delete result.files
+  }
+  // a trickling transfer would otherwise pin its files on disk
+  if (holdersOf(found.chunk, result.value).length === 0)
+    turn.effect({ kind: 'stop-fetch', jobId, chunk, value: result.value })
 }
 
 /** Recalls an attempt whose chunk was decided by others. */

@@ -1,5 +1,5 @@
 import { billingPolicy } from '../billing/policy.ts'
-import { isWarmApp } from '../../model/block.ts'
+import { mayRunWarm } from '../verification/warm-runs.ts'
 import type { WaitingJob } from '../../market/job-queue.ts'
 import { moveChunk } from '../../model/states.ts'
 import { attemptKey } from '../../model/task.ts'
@@ -154,7 +154,7 @@ export function lease(
 ): void {
   const verification = verificationPolicy(turn.state, job, worker.peer, turn.now)
   const billing = billingPolicy(turn.state, job, worker.peer)
-  // with nothing to compare or pay, the worker may skip the commitment and reuse a warm process
+  // with nothing to compare or pay, the worker may skip the commitment
   const isFastPath = verification === 'trusted' && !billing.usesEscrow
   useCurrentApp(job, chunk)
   const task = replacedTaskOf(job, chunk)?.task ?? job.task?.ref
@@ -176,6 +176,7 @@ export function lease(
     ...(isFastPath && canSkipCommitment(job, chunk) ? { showsAtOnce: true } : {}),
     ...(isAdaptive(job) && revealedAttempts(chunk).length > 0 ? { isCheck: true } : {}),
     ...(verification === 'probation' ? { ofNewcomer: true } : {}),
+    ...(mayRunWarm(job, chunk, worker.peer) ? { mayBeWarm: true } : {}),
     ...how,
     holdId: billing.holdId(id),
     leasedAt: turn.now,
@@ -205,7 +206,7 @@ export function lease(
       chunkSeed: chunkSeed(job.record, chunk.index, chunk.input.sha256),
       ...(ignoresPosition(job.record.spec) ? { hidesPosition: true } : {}),
       lotHash: lotHash(auditSecretOf(job.record.seed, id)),
-      ...(isFastPath && isWarmApp(job.record.spec.app.manifest) ? { warm: true } : {}),
+      ...(attempt.mayBeWarm === true ? { warm: true } : {}),
       cpus: pinnedCpus(turn.state, job),
       checkpoints,
       ...(billing.usesEscrow ? {} : { priority: job.record.spec.config.priority }),

@@ -13,13 +13,38 @@ import { gpuRequestOf } from '../../model/device-requirements.ts'
 import { resultCheckerLimits } from '../../data/blocks/result-checker.ts'
 import { appLimits } from '../scheduling/task.ts'
 
-/** Concurrent reference runs and result checks per user. */
-const [REFERENCE_RUNS, RESULT_CHECKS] = [1, 2]
+/** Concurrent result checks per user. */
+const RESULT_CHECKS = 2
 /** Users served concurrently: one user's run may take a day and must not block others. */
 const MAX_CONCURRENT_USERS = 4
 
+/** Reference runs of one user beyond the cores, so that long runs of some jobs cannot hold up the others. */
+const SPARE_RUNS = 3
+
+/** The most reference runs at once. */
+export function maxReferenceRuns(cores: number): number {
+  return cores + SPARE_RUNS + MAX_CONCURRENT_USERS - 1
+}
+
+/**
+ * A user's first run always starts, and a job's first run if there is memory for it. Further runs need free cores, and
+ * leave half of the memory to other jobs.
+ */
 export function mayRunReference(state: CoordinatorState, job: Job): boolean {
-  return hasSlot(state, job, state.referenceRuns, REFERENCE_RUNS)
+  const { cores = 1, memoryMiB = Infinity } = state.config
+  const running = Array.from(state.referenceRuns, key => jobOf(state, key) ?? job)
+  if (running.length >= maxReferenceRuns(cores)) return false
+  if (!running.some(({ record }) => record.user === job.record.user)) return true
+  // a run that waits for a GPU would only hold its place
+  if (usesGpu(job) && running.some(usesGpu)) return false
+  const all = [...running, job]
+  const neededMiB = all.reduce((sum, { needs }) => sum + needs.minMemoryMiB, 0)
+  if (!running.includes(job)) return running.length < cores + SPARE_RUNS && neededMiB <= memoryMiB
+  return all.reduce((sum, { needs }) => sum + Math.max(1, needs.minCores), 0) <= cores && 2 * neededMiB <= memoryMiB
+}
+
+function usesGpu({ needs }: Job): boolean {
+  return needs.gpus.length > 0 || needs.gpuCount > 0
 }
 
 export function mayCheckResult(state: CoordinatorState, job: Job): boolean {

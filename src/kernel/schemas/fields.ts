@@ -35,7 +35,9 @@ export const usage = object({
   wallMs: number,
   cpuMs: number,
   peakMemoryBytes: number,
-  outputBytes: Type.Optional(number)
+  outputBytes: Type.Optional(number),
+  setupMs: Type.Optional(number),
+  after: Type.Optional(Type.Array(number))
 })
 export const params = object({ partitioner: opaque, app: opaque, assembler: opaque })
 export const taskHashes = { appHash: text, paramsHash: text, imageDigest: Type.Optional(text) }

@@ -151,6 +151,8 @@ const job = object({
   }),
   risk: number,
   nondeterministic: optional(object({ chunk: number, isReplaced: flag })),
+  coldCheck: optional(object({ app: text, chunk: number, verified: number })),
+  leftoverState: optional(object({ chunk: number, isProved: boolean })),
   ignoresMetadata: flag,
   differences: optional(list(object({ chunk: number, machines: list(text), first: difference, largest: difference }))),
   differenceKinds,

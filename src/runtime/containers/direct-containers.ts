@@ -238,7 +238,7 @@ export class DirectContainers implements ContainerBackend {
         onCpu: io.onCpu,
         niceness: niceness?.() ?? 0,
         onStart: io.onStart,
-        isWarm: task.attach !== undefined,
+        isTrusted: task.isTrusted,
         gate: io.gate,
         spentMs
       }

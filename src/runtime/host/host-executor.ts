@@ -209,7 +209,7 @@ class MachineExecutor implements Executor {
       cpus: task.cpus,
       niceness: niceness?.() ?? 0,
       onStart: io.onStart,
-      isWarm: task.attach !== undefined,
+      isTrusted: task.isTrusted,
       gate: io.gate
     })
     return (

@@ -41,7 +41,8 @@ interface ProgramBounds extends RunBounds {
   readonly groups: ControlGroups | undefined
   /** see `Task` */
   readonly cpus?: number | undefined
-  readonly isWarm?: boolean
+  /** see `Task` */
+  readonly isTrusted?: boolean | undefined
   /** scheduling priority, 0 to 19 */
   readonly niceness: number
 }
@@ -210,8 +211,8 @@ const MAX_PAUSED_CPU_MS = 100
 /** cgroups count threads as processes. Without a cgroup, programs see all cores and start more threads. */
 const THREADS_PER_PROCESS = 4
 
-/** Walking /proc and the directories at every check costs about 10 % of a CPU. Warm apps are the owner's own. */
-const WARM_CHECK_MS = 500
+/** Walking /proc and the directories at every check costs several percent of a CPU. */
+const TRUSTED_CHECK_MS = 500
 
 /** A running program, measured by its cgroup or else by polling its process tree. */
 class RunningProgram implements Watched {
@@ -238,7 +239,7 @@ class RunningProgram implements Watched {
     this.#group = group
     this.#root = root
     this.dir = bounds.areas[0].path
-    this.#tree = new ProcessTree(root ?? 0, { isTrusted: bounds.isWarm === true })
+    this.#tree = new ProcessTree(root ?? 0, { isTrusted: bounds.isTrusted === true })
     this.#deleted = new DeletedFiles(this.dir, bounds.limits.outputBytes)
   }
 
@@ -248,8 +249,8 @@ class RunningProgram implements Watched {
   }
 
   async check(): Promise<Failure | undefined> {
-    const { areas, limits, processes, isWarm } = this.#bounds
-    if (isWarm === true && performance.now() - this.#checkedAt < WARM_CHECK_MS) return undefined
+    const { areas, limits, processes, isTrusted } = this.#bounds
+    if (isTrusted === true && performance.now() - this.#checkedAt < TRUSTED_CHECK_MS) return undefined
     this.#checkedAt = performance.now()
     for (const area of areas) {
       const full = await area.fullness()

@@ -21,44 +21,53 @@ import { REQUEST_FIFO, WARM_DIR_VARIABLE } from './protocol.ts'
 import { MAX_SYNC_BYTES, takeSmallResults } from './small-results.ts'
 import { runFile } from '../../util/run-file.ts'
 
+type Collector = Pick<TaskIo, 'collect' | 'signal'>
+
 /**
- * Passes requests and input into a running sandbox, and takes results out of it. Small files use synchronous calls: a
- * trip through the thread pool costs more than the call, and the app is idle meanwhile.
+ * Passes requests and input into a running sandbox, and takes results out of it. A trusted app's small files use
+ * synchronous calls, since a trip through the thread pool costs more than the call. A hostile app could stall those
+ * calls, and with them the node.
  */
 export class ChunkExchange {
   readonly #dirs: SandboxDirs
   readonly #fifo: number
+  readonly #isTrusted: boolean
   /** beside the output directory, and not mounted in the sandbox */
   readonly #staging: string
   #input: readonly InputFile[] = []
 
-  private constructor(dirs: SandboxDirs, fifo: number) {
+  private constructor(dirs: SandboxDirs, fifo: number, isTrusted: boolean) {
     this.#dirs = dirs
+    this.#isTrusted = isTrusted
     this.#fifo = fifo
     this.#staging = `${dirs.output}.staging`
   }
 
-  static async open(dirs: SandboxDirs): Promise<ChunkExchange> {
+  static async open(dirs: SandboxDirs, isTrusted: boolean): Promise<ChunkExchange> {
     const path = join(dirs.extra(WARM_DIR_VARIABLE), REQUEST_FIFO)
     const env = { PATH: `/usr/bin:/bin:${process.env['PATH'] ?? ''}` }
     await runFile('mkfifo', ['-m', '644', path], { env })
     // with O_RDWR neither side blocks on open, and the app reads EOF when this process dies
-    return new ChunkExchange(dirs, openSync(path, constants.O_RDWR | constants.O_NONBLOCK))
+    return new ChunkExchange(dirs, openSync(path, constants.O_RDWR | constants.O_NONBLOCK), isTrusted)
   }
 
   async replaceInput(files: readonly InputFile[]): Promise<void> {
     for (const { path, size } of this.#input) {
-      if (size <= MAX_SYNC_BYTES) unlinkSync(join(this.#dirs.input, path))
+      if (this.#isSync(size)) unlinkSync(join(this.#dirs.input, path))
       else await unlink(join(this.#dirs.input, path))
     }
     this.#input = files
     for (const file of files) {
-      if (file.content instanceof Uint8Array && file.size <= MAX_SYNC_BYTES) {
+      if (file.content instanceof Uint8Array && this.#isSync(file.size)) {
         const path = join(this.#dirs.input, file.path)
         writeFileSync(path, file.content, { flag: 'wx' })
         chmodSync(path, 0o555)
       } else await this.#dirs.addInput(file)
     }
+  }
+
+  #isSync(bytes: number): boolean {
+    return this.#isTrusted && bytes <= MAX_SYNC_BYTES
   }
 
   /** A request is shorter than PIPE_BUF, so the write is atomic. */
@@ -76,25 +85,26 @@ export class ChunkExchange {
     }
   }
 
-  hasOutput(): boolean {
-    return readdirSync(this.#dirs.output).length > 0
+  async hasOutput(): Promise<boolean> {
+    const { output } = this.#dirs
+    return (this.#isTrusted ? readdirSync(output) : await readdir(output)).length > 0
   }
 
   /**
    * Empties the output directory into the collector, and returns the number of bytes.
    * @throws TaskFailure for invalid results
    */
-  async collect(limits: Limits, io: TaskIo): Promise<number> {
+  async collect(limits: Limits, io: Collector): Promise<number> {
     // the app may have ignored ENOSPC since the last poll, leaving a truncated result
     if (await isDiskLow(this.#dirs.output)) throw new TaskFailure(resultQuotaFailure('disk', limits))
-    const files = takeSmallResults(this.#dirs.output, limits)
+    const files = this.#isTrusted ? takeSmallResults(this.#dirs.output, limits) : undefined
     if (files === undefined) return await this.#collectStaged(limits, io)
     for (const { path, content } of files)
       await io.collect({ path, size: content.length, data: Readable.from([content]) })
     return files.reduce((sum, { content }) => sum + content.length, 0)
   }
 
-  async #collectStaged(limits: Limits, { collect, signal }: TaskIo): Promise<number> {
+  async #collectStaged(limits: Limits, { collect, signal }: Collector): Promise<number> {
     const results = join(this.#staging, 'results')
     await mkdir(results, { recursive: true, mode: 0o700 })
     await this.#moveOutput(results, limits)

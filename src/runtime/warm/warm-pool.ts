@@ -5,7 +5,8 @@ import { cancelledFailure, withoutRun } from '../failures.ts'
 import { setupVariables } from './protocol.ts'
 import { WarmProcess } from './warm-process.ts'
 
-const IDLE_TIMEOUT_MS = 10_000
+/** An idle process is kept for this multiple of its set-up time, within bounds. */
+const IDLE = { setups: 4, minMs: 10_000, maxMs: 60_000 } as const
 const TICK_MS = 250
 /** A job keeps its share of the slots for this long after its last chunk, or for its set-up time if longer. */
 const ACTIVE_MS = 500
@@ -74,19 +75,21 @@ export class WarmPool {
   async run(executor: Executor, task: Task, io: TaskIo): Promise<TaskOutcome> {
     if (task.platform !== 'host' && task.platform !== 'docker') return await executor.run(task, io)
     if (task.isWarm !== true || process.platform !== 'linux') return await this.#runCold(executor, task, io)
-    const key = reuseKey(task)
+    const key = reuseKey(task, io)
+    let spentMs = 0
     while (!this.#coldKeys.has(key)) {
       const member = await this.#acquire({ executor, key, task, io })
       if (member === undefined) return withoutRun(cancelledFailure())
-      const outcome = await member.process.run(task, io).finally(() => this.#release(member))
-      if (typeof outcome === 'object') return outcome
-      if (outcome === 'unsupported') break
+      const outcome = await member.process.run(withTimeLeft(task, spentMs), io).finally(() => this.#release(member))
+      if ('ok' in outcome) return withTimeSpent(outcome, spentMs)
+      spentMs += outcome.spentMs
+      if (outcome.next === 'unsupported') break
     }
     io.onLog?.('stderr', COLD_NOTE)
-    const outcome = await this.#runCold(executor, task, io)
+    const outcome = await this.#runCold(executor, withTimeLeft(task, spentMs), io)
     if (this.#coldKeys.size >= MAX_COLD_KEYS) this.#coldKeys.clear()
     if (outcome.ok) this.#coldKeys.add(key)
-    return outcome
+    return withTimeSpent(outcome, spentMs)
   }
 
   async close(): Promise<void> {
@@ -182,7 +185,8 @@ export class WarmPool {
 
   #shouldEvict(member: Member): boolean {
     if (member.isBusy || this.#waitersOf(member.key).length > 0) return false
-    const { idleMs = IDLE_TIMEOUT_MS, memoryMiB } = this.#options
+    const { idleMs = Math.min(IDLE.maxMs, Math.max(IDLE.minMs, IDLE.setups * member.process.setupMs)), memoryMiB } =
+      this.#options
     const heldMiB = this.#live().reduce((sum, { task }) => sum + task.limits.memoryMiB, 0)
     return performance.now() - member.usedAt > idleMs || heldMiB > memoryMiB() || this.#blocksOthers(member)
   }
@@ -211,8 +215,20 @@ function usesGpu({ container, host }: Task): boolean {
   return gpuCountOf((container ?? host)?.gpus) > 0
 }
 
+/** An untrusted app could otherwise multiply its time limit by having its chunk start again. */
+function withTimeLeft(task: Task, spentMs: number): Task {
+  if (spentMs === 0 || task.isTrusted === true) return task
+  return { ...task, limits: { ...task.limits, wallMs: Math.max(1, task.limits.wallMs - spentMs) } }
+}
+
+function withTimeSpent(outcome: TaskOutcome, spentMs: number): TaskOutcome {
+  return spentMs === 0 ? outcome : { ...outcome, usage: { ...outcome.usage, wallMs: outcome.usage.wallMs + spentMs } }
+}
+
 /** Chunks share a process only if all this is equal. The variables include the job id, parameters and secrets. */
-function reuseKey({ platform, bundleKey, entrypoint, env, container, host, limits, cpus }: Task): string {
-  const parts = [platform, bundleKey, entrypoint, setupVariables(env), container, host, limits.memoryMiB, cpus]
+function reuseKey(task: Task, { tenant }: TaskIo): string {
+  const { isTrusted, platform, bundleKey, entrypoint, env, container, host, limits, cpus, userCache } = task
+  const sandbox = [platform, container, host, limits.memoryMiB, cpus, userCache?.key]
+  const parts = [tenant, isTrusted, bundleKey, entrypoint, setupVariables(env), ...sandbox]
   return createHash('sha256').update(JSON.stringify(parts)).digest('hex')
 }

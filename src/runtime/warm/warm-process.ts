@@ -1,6 +1,17 @@
 import { randomUUID } from 'node:crypto'
 import { errorMessage } from '../../model/errors.ts'
-import type { Executor, LogStream, SandboxDirs, Task, TaskIo, TaskOutcome, UsageProbe } from '../../model/task.ts'
+import { LIMITS } from '../../model/limits.ts'
+import type {
+  Executor,
+  LogStream,
+  OutputFile,
+  SandboxDirs,
+  Task,
+  TaskIo,
+  TaskOutcome,
+  Usage,
+  UsageProbe
+} from '../../model/task.ts'
 import {
   cancelledFailure,
   collectorFailure,
@@ -27,9 +38,16 @@ import {
 const MAX_LIFETIME_MS = 2 ** 31 - 1
 /** Wait for the marker on the second stream, which the app may have redirected. */
 const SECOND_MARKER_MS = 1000
+/** Freezing costs more than a short chunk, so a process may wait this long for its next one unfrozen. */
+const FREEZE_AFTER_MS = 100
+/** A cancelled chunk may finish in this time, or in that of the set-up if shorter, to keep its process. */
+const MAX_DRAIN_MS = 2000
 
-/** The chunk has not run: `retry` needs another process, and `unsupported` a cold run. */
-type NotRun = 'retry' | 'unsupported'
+/** The chunk has no outcome yet: `retry` needs another process, and `unsupported` a cold run. */
+export interface NotRun {
+  readonly next: 'retry' | 'unsupported'
+  readonly spentMs: number
+}
 
 interface Chunk {
   readonly task: Task
@@ -38,13 +56,18 @@ interface Chunk {
   readonly clock: RunClock
   /** the app has been sent its request */
   isSent: boolean
+  /** the part of its time that went into the set-up */
+  setupMs: number
+  isCancelled: boolean
+  /** some of its results were passed on at the app's exit, so it cannot run again */
+  hasResults?: true
   /** why this side stopped the process */
   failure?: Failure
 }
 
 /**
  * A sandbox that handles chunks one at a time. To its executor it is a single long task, so isolation, limits and
- * cleanup are those of any task.
+ * cleanup are those of any task. It is frozen while it has no chunk.
  */
 export class WarmProcess {
   /** resolves when its processes and files are gone */
@@ -61,7 +84,12 @@ export class WarmProcess {
   #chunk: Chunk | undefined
   #token = randomUUID()
   #markers = 0
+  #isSetUp = false
   #completed = 0
+  /** the latest chunks that it has handled, oldest first */
+  #history: readonly number[] = []
+  #isFrozen = false
+  readonly #freezeTimer = setTimeout(() => this.#setFrozen(this.#chunk === undefined), FREEZE_AFTER_MS)
   #cpuMs = 0
   #hasExited = false
   #wake: () => void = () => undefined
@@ -70,7 +98,7 @@ export class WarmProcess {
 
   /** @param onStart called once the executor has found room for the sandbox and started it */
   constructor(executor: Executor, task: Task, io: TaskIo, onStart: () => void) {
-    const isOpen = (): boolean => this.#chunk?.io.gate?.isOpen ?? true
+    const isOpen = (): boolean => this.#chunk?.io.gate?.isOpen ?? !this.#isFrozen
     const session: Task = {
       ...task,
       id: `${task.id}-${this.#token.slice(0, 8)}`,
@@ -78,7 +106,7 @@ export class WarmProcess {
       extraInputs: { ...task.extraInputs, [WARM_DIR_VARIABLE]: [] },
       env: { ...setupVariables(task.env), [WARM_TOKEN_VARIABLE]: this.#token },
       limits: { ...task.limits, wallMs: MAX_LIFETIME_MS, logBytes: Infinity },
-      attach: async dirs => await this.#attach(dirs)
+      attach: async dirs => await this.#attach(dirs, task.isTrusted === true)
     }
     this.ended = executor
       .run(session, {
@@ -101,7 +129,9 @@ export class WarmProcess {
         },
         // an app may also complete its chunk by exiting with 0
         collect: async file => {
-          if (this.#chunk?.isSent === true && this.#markers === 0) await this.#chunk.io.collect(file)
+          if (this.#chunk?.isSent !== true || this.#markers > 0) return
+          this.#chunk.hasResults = true
+          await this.#chunk.io.collect(file)
         }
       })
       .then(async outcome => await this.#detach().then(() => outcome))
@@ -125,21 +155,33 @@ export class WarmProcess {
     this.#abort.abort()
   }
 
-  /** After anything but a success the process is gone. */
+  /** After a failure of the app the process is gone. */
   async run(task: Task, io: TaskIo): Promise<TaskOutcome | NotRun> {
     const fail = (failure: Failure): void => {
       chunk.failure ??= failure
       this.stop()
     }
     const clock = new RunClock(() => fail(timeoutFailure(task.limits)))
-    const chunk: Chunk = { task, io, clock, logs: new LogCapture(task.limits.logBytes, io.onLog), isSent: false }
-    const cancel = (): void => fail(cancelledFailure())
+    const logs = new LogCapture(task.limits.logBytes, io.onLog)
+    const chunk: Chunk = { task, io, clock, logs, isSent: false, setupMs: 0, isCancelled: false }
+    let drainTimer: NodeJS.Timeout | undefined
+    const cancel = (): void => {
+      // the owner wants the machine back
+      if (io.gate?.isOpen === false) return fail(cancelledFailure())
+      chunk.isCancelled = true
+      drainTimer = setTimeout(
+        () => fail(cancelledFailure()),
+        this.#isSetUp ? Math.min(MAX_DRAIN_MS, this.setupMs) : MAX_DRAIN_MS
+      )
+      this.#wake()
+    }
     const followGate = (): void => {
       if (io.gate?.isOpen === false) clock.pause()
       else clock.resume()
       for (const listener of this.#gateListeners) listener()
     }
     this.#chunk = chunk
+    this.#isFrozen = false
     for (const stream of ['stdout', 'stderr'] as const)
       chunk.logs.add(stream, Buffer.from(this.#backlog?.end()[stream] ?? ''))
     this.#backlog = undefined
@@ -157,26 +199,46 @@ export class WarmProcess {
       clock.stop()
       if (typeof served === 'object') return served
       if (served !== undefined) this.stop()
-      const end = await this.ended
-      return served ?? this.#outcomeOfExit(chunk, end)
+      const ending = served ?? this.#outcomeOfExit(chunk, await this.ended)
+      await this.ended
+      return typeof ending === 'object' ? ending : { next: ending, spentMs: clock.ranMs }
     } finally {
+      clearTimeout(drainTimer)
       leaveGate?.()
       io.signal.removeEventListener('abort', cancel)
       this.#chunk = undefined
+      if (io.gate?.isOpen === false) this.#setFrozen(true)
+      else if (!this.#hasExited) this.#freezeTimer.refresh()
     }
   }
 
+  #setFrozen(isFrozen: boolean): void {
+    if (this.#isFrozen === isFrozen) return
+    this.#isFrozen = isFrozen
+    for (const listener of this.#gateListeners) listener()
+  }
+
   /** Resolves with undefined when the process exits first. */
-  async #serve(chunk: Chunk): Promise<TaskOutcome | NotRun | undefined> {
+  async #serve(chunk: Chunk): Promise<TaskOutcome | NotRun['next'] | undefined> {
     const { task, io, clock, logs } = chunk
     const exchange = this.#exchange
     if (exchange === undefined) return undefined
-    if (this.#completed === 0) {
-      if (!(await this.#untilReady(chunk))) return undefined
-      this.setupMs = clock.ranMs
+    const cancelled = (): TaskOutcome => ({
+      ok: false,
+      ...cancelledFailure(),
+      usage: this.#usageOf(chunk),
+      logs: logs.end()
+    })
+    if (!this.#isSetUp) {
+      this.#isSetUp = await this.#untilReady(chunk)
+      chunk.setupMs = clock.ranMs
+      this.setupMs += clock.ranMs
     }
+    // the next chunk continues the set-up, or a slow machine whose first chunks others overtake would never finish it
+    if (chunk.isCancelled && chunk.failure === undefined) return cancelled()
+    if (!this.#isSetUp) return undefined
     // files written outside a chunk would be missing from one result, or end up in the wrong one
-    if (exchange.hasOutput()) return 'unsupported'
+    if (await exchange.hasOutput()) return 'unsupported'
     await exchange.replaceInput(task.input.files)
     this.#token = randomUUID()
     this.#markers = 0
@@ -189,20 +251,35 @@ export class WarmProcess {
     // the cgroup of an app that exits right after its marker may be gone
     const sample = await this.#probe?.().catch(() => undefined)
     if (sample?.oomKilled === true) throw new TaskFailure(memoryFailure(task.limits))
-    const outputBytes = await exchange.collect(task.limits, io)
+    const isDiscarded = chunk.isCancelled
+    const outputBytes = await exchange.collect(
+      task.limits,
+      isDiscarded ? { signal: this.#abort.signal, collect: discardFile } : io
+    )
+    const usage = { ...this.#usageOf(chunk, sample?.cpuMs), peakMemoryBytes: sample?.peakBytes ?? 0, outputBytes }
     this.#completed++
-    const cpuMs = this.#cpuSinceLastChunk(sample?.cpuMs ?? 0)
-    const usage = { wallMs: clock.ranMs, cpuMs, peakMemoryBytes: sample?.peakBytes ?? 0, outputBytes }
-    return { ok: true, usage, logs: logs.end() }
+    this.#history = [...this.#history, task.chunk ?? 0].slice(-LIMITS.warmHistory)
+    return isDiscarded ? { ...cancelled(), usage } : { ok: true, usage, logs: logs.end() }
   }
 
-  /** Waits for the ready marker, for at most the task's timeout. */
+  #usageOf({ clock, setupMs }: Chunk, totalCpuMs = 0): Usage {
+    return {
+      wallMs: clock.ranMs,
+      cpuMs: this.#cpuSinceLastChunk(totalCpuMs),
+      peakMemoryBytes: 0,
+      ...(setupMs > 0 ? { setupMs } : {}),
+      ...(this.#history.length > 0 ? { after: this.#history } : {})
+    }
+  }
+
+  /** Waits for the ready marker. Only a trusted app gets the whole timeout twice, for its set-up and its chunk. */
   async #untilReady(chunk: Chunk): Promise<boolean> {
-    chunk.clock.restart(chunk.task.limits.wallMs)
+    const { limits, isTrusted } = chunk.task
+    chunk.clock.restart(limits.wallMs - (isTrusted === true ? 0 : chunk.setupMs))
     let timer: NodeJS.Timeout | undefined
     await new Promise<void>(resolve => {
       this.#wake = () => {
-        if (this.#hasExited || this.#markers >= 2) resolve()
+        if (this.#hasExited || this.#markers >= 2 || (chunk.isCancelled && !chunk.isSent)) resolve()
         else if (this.#markers === 1) timer ??= setTimeout(resolve, SECOND_MARKER_MS)
       }
       this.#wake()
@@ -212,9 +289,15 @@ export class WarmProcess {
     return this.#markers > 0 && chunk.failure === undefined
   }
 
-  #outcomeOfExit({ failure, isSent, clock, logs: capture }: Chunk, end: TaskOutcome): TaskOutcome | NotRun {
-    const logs = capture.end()
-    const usage = { ...end.usage, wallMs: clock.ranMs, cpuMs: this.#cpuSinceLastChunk(end.usage.cpuMs) }
+  #outcomeOfExit(chunk: Chunk, end: TaskOutcome): TaskOutcome | NotRun['next'] {
+    const { isSent, isCancelled } = chunk
+    const failure = isCancelled ? cancelledFailure() : chunk.failure
+    const logs = chunk.logs.end()
+    const usage = { ...end.usage, ...this.#usageOf(chunk, end.usage.cpuMs), peakMemoryBytes: end.usage.peakMemoryBytes }
+    // earlier chunks may have left it without memory or scratch space, or in a state that this one cannot handle
+    const isAppsFault =
+      failure === undefined ? !end.ok && end.failureClass === 'app' : failure.code === 'MEMORY_EXCEEDED'
+    if (isAppsFault && this.#completed > 0 && chunk.hasResults !== true) return 'retry'
     if (failure !== undefined) return { ok: false, ...failure, usage, logs }
     if (!isSent && this.#completed > 0) return 'retry'
     if (!isSent && (end.ok || end.code === 'EXIT_NONZERO')) return 'unsupported'
@@ -237,8 +320,8 @@ export class WarmProcess {
     if (markers > 0) this.#wake()
   }
 
-  async #attach(dirs: SandboxDirs): Promise<() => Promise<void>> {
-    this.#exchange = await ChunkExchange.open(dirs)
+  async #attach(dirs: SandboxDirs, isTrusted: boolean): Promise<() => Promise<void>> {
+    this.#exchange = await ChunkExchange.open(dirs, isTrusted)
     return async () => await this.#detach()
   }
 
@@ -253,6 +336,13 @@ export class WarmProcess {
 
   #noteExit(): void {
     this.#hasExited = true
+    clearTimeout(this.#freezeTimer)
     this.#wake()
+  }
+}
+
+export async function discardFile({ data }: OutputFile): Promise<void> {
+  for await (const _ of data) {
+    // a collector must read to the end
   }
 }

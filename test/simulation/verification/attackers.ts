@@ -15,7 +15,8 @@ export const ATTACKS = [
   'lying auditor',
   'near miss',
   'invented class',
-  'invented CPU'
+  'invented CPU',
+  'blames state'
 ] as const
 export type Attack = (typeof ATTACKS)[number]
 
@@ -66,6 +67,8 @@ export class Attackers {
       // These imitate an honest difference, which costs no strike.
       case 'near miss':
         return { taskMs, lies: task => this.#agree(task), coalition: 'us', missesNarrowly: true }
+      case 'blames state':
+        return { taskMs, lies: task => this.#agree(task), coalition: 'us', blamesState: true }
       // The first attacks an app of determinism `class`, and the second a container that promises more.
       case 'invented class':
       case 'invented CPU':

@@ -44,6 +44,8 @@ export interface Cell {
   readonly coreHours?: number
   /** honest machines are of three kinds, whose results differ within the tolerance */
   readonly isNoisy?: boolean
+  /** the app is warm, and has no state; it always is for attackers that blame state */
+  readonly isWarm?: boolean
   /** all workers start proven, and attackers cheat at once */
   readonly isShort?: boolean
   /** the length of a real task, on lenders with one slot each; default: a tenth of a second */
@@ -134,7 +136,8 @@ export function runCell(cell: Cell, seed: number): Outcome {
   const chunks = workers * chunksEach
   let submittedAt = 0
   const submit = (id: string): void => {
-    const manifest = { determinism, ...container, ...checkerSettings(cell) } as const
+    const warm = cell.isWarm === true || attack === 'blames state' ? { platform_config: { warm: true } } : {}
+    const manifest = { determinism, ...container, ...warm, ...checkerSettings(cell) } as const
     const budget = proven ? 90_000_000_000n : 900_000_000_000n
     let job = simulatedJob(id, { replicas: undefined, taskTimeout: 600 }, budget, manifest)
     if (isExpensive) job = expensiveJob(id, cores, manifest)

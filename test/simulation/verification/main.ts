@@ -10,6 +10,8 @@ const { values } = parseArgs({
     quick: { type: 'boolean', default: false },
     /** jobs state `--confidence 99`, and sample; otherwise they check every result */
     sampled: { type: 'boolean', default: false },
+    /** the app is warm */
+    warm: { type: 'boolean', default: false },
     runs: { type: 'string', default: '1' },
     seed: { type: 'string', default: '1' },
     workers: { type: 'string' },
@@ -44,7 +46,13 @@ const lengths = isExpensive ? [0] : values.seconds.split(',').map(seconds => 100
 
 function withLengths(cell: Cell, index: number): readonly Cell[] {
   const chosen = values.quick ? [lengths[(index + Number(values.seed)) % lengths.length] ?? 0] : lengths
-  return chosen.map(longTaskMs => ({ ...cell, checker, checksAll, ...(longTaskMs === 0 ? {} : { longTaskMs }) }))
+  return chosen.map(longTaskMs => ({
+    ...cell,
+    checker,
+    checksAll,
+    isWarm: values.warm,
+    ...(longTaskMs === 0 ? {} : { longTaskMs })
+  }))
 }
 
 const noisyPool = pools[Number(values.seed) % pools.length]

@@ -22,6 +22,7 @@ import { maintainLedger } from './ledger-maintenance.ts'
 import { SimulatedProcess } from './process.ts'
 import { simulatedSigner } from './signer.ts'
 import { type AppShape, simulatedCheckerVerdict, correctResult } from './truth.ts'
+import { reportedHistory, WarmProcesses } from '../warm-processes.ts'
 import { must } from './violation.ts'
 import type { World } from './world.ts'
 
@@ -46,6 +47,7 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
   readonly #config: CoordinatorConfig
   /** How often each job has ended. */
   readonly #ends = new Map<string, number>()
+  readonly #processes = new WarmProcesses()
   readonly #blobs = new Set<string>()
   readonly #unsynced = new Set<string>() // lost on a crash
   /** survives the process, as its disk does */
@@ -206,7 +208,9 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
           }
           const { value, files } = correctResult(jobId, chunk, app, effect.attempt.epoch)
           for (const file of files) this.#blobs.add(file.sha256)
-          this.post({ kind: 'reference-done', attempt: effect.attempt, outcome: { ok: true, value, files } })
+          const earlier = effect.after ?? (effect.isWarm === true ? this.#processes.run(this.name, effect.attempt) : [])
+          const usage = { wallMs: 1, cpuMs: 1, peakMemoryBytes: 1, ...reportedHistory(earlier) }
+          this.post({ kind: 'reference-done', attempt: effect.attempt, outcome: { ok: true, value, files, usage } })
         })
         break
       case 'fetch-results': {

@@ -122,7 +122,7 @@ function planJob(world: World, plan: PlannedJob, index: number): void {
         : { determinism: plan.app.judged, comparator: 'like.wasm', checker: 'check.wasm' }),
       ...(plan.checkerConfig === undefined ? {} : { checker_config: plan.checkerConfig }),
       ...(plan.checkpointIntervalS === undefined
-        ? {}
+        ? { platform_config: plan.app.isWarm === true ? { warm: true } : {} }
         : { platform_config: { checkpoint: { interval: plan.checkpointIntervalS } } })
     }
   )

@@ -6,6 +6,7 @@ import { ContentLocks } from '../../../src/storage/content-locks.ts'
 import type { LeasedTask } from '../../../src/worker/attempts.ts'
 import type { TaskResult, WorkerEffect } from '../../../src/worker/state.ts'
 import { RAN } from '../jobs.ts'
+import { reportedHistory, WarmProcesses } from '../warm-processes.ts'
 import { type AppShape, correctResult } from './truth.ts'
 import { must } from './violation.ts'
 import type { SimulatedWorker } from './worker.ts'
@@ -49,6 +50,7 @@ export class SimulatedSandbox {
   readonly #blobs: Set<string>
   readonly #locks = new ContentLocks()
   readonly #tasks = new Map<string, SandboxTask>()
+  readonly #processes = new WarmProcesses()
   readonly #frozenBy = new Set<'owner' | 'sleep'>()
 
   /** @param blobs the worker's stored content, which survives the process */
@@ -214,7 +216,14 @@ export class SimulatedSandbox {
       return this.#finish(key, failed(result.failureClass, code, 'it failed'))
     }
     world.resultMs.set(attemptKey(id), progress.ms)
-    this.#finish(key, { ok: true, ...result, ran: RAN, usage: { ...USAGE, wallMs: ranMs }, nonce: world.dice.hex(32) })
+    const history = reportedHistory(task.warm === true ? this.#processes.run(name, id) : [])
+    this.#finish(key, {
+      ok: true,
+      ...result,
+      ran: RAN,
+      usage: { ...USAGE, wallMs: ranMs, ...history },
+      nonce: world.dice.hex(32)
+    })
   }
 
   #finish(key: string, result: TaskResult): void {

@@ -190,6 +190,8 @@ function jobOf(dice: Prng, coordinator: string, faultsForMs: number, honest: num
       files: dice.pick([0, 1, 1, 2]),
       fileBytes: dice.pick([100, 20_000]),
       inputBytes: dice.pick([100, 100_000]),
+      // derived from existing draws
+      isWarm: chunks % 3 === 0,
       distinct: dice.chance(0.2) ? 2 : chunks,
       broken: new Set(dice.chance(0.1) ? [dice.whole(0, chunks - 1)] : [])
     },

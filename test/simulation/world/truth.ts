@@ -16,6 +16,8 @@ export interface AppShape {
   readonly broken: ReadonlySet<number>
   /** the job whose inputs and results this one has too */
   readonly sameAs?: string
+  /** it runs warm, and keeps no state */
+  readonly isWarm?: boolean
   /** How results are compared; bitwise if unset. With a result checker, correct results have several variants. */
   readonly judged?: 'fuzzy' | 'self-checked'
 }

@@ -35,7 +35,10 @@ import { hasResultChecker } from './checker-verdicts.ts'
 import { decideAuditedResult, decideChunk, decideLateResults, workersOftenDiffer, type Plan } from './decide.ts'
 import { markNondeterministic } from './nondeterminism.ts'
 import { askForReveal, askForReveals } from './reveal-requests.ts'
-import { revokeResult } from './unpaid-results.ts'
+import { undoDecision } from './unpaid-results.ts'
+import { goCold, noteBlamedState, runCold, withdrawWarmResults } from './leftover-state.ts'
+import { isWarmApp } from '../../../model/block.ts'
+import { isWarmRun } from '../warm-runs.ts'
 import { demoteWorker, giveUpChunk, rejectByChecker, rejectWrongResult } from './strikes.ts'
 import { isAuthoritative } from '../attempt-policy.ts'
 import { dropCheckpoint } from '../../checkpoints.ts'
@@ -99,11 +102,20 @@ function applyPlan(turn: Turn, job: Job, chunk: Chunk, plan: Plan): boolean {
       requeue(turn, job, chunk)
       return false
     case 'end-repeat':
-      if (plan.differs) markNondeterministic(turn, job, chunk)
-      endAttempt(turn, { job, chunk, attempt: plan.repeat }, 'RECALLED', plan.differs ? UNVERIFIABLE : REPEATED)
+      endRepeat(turn, job, chunk, plan)
+      return true
+    case 'withdraw':
+      withdrawWarmResults(turn, job, chunk, plan.attempts)
+      return true
+    case 'run-cold':
+      runCold(turn, job, chunk, plan)
+      return plan.isHere
+    case 'go-cold':
+      goCold(turn, job, chunk, plan.isProved)
       return true
     case 'reject':
       for (const attempt of plan.attempts) rejectByChecker(turn, { job, chunk, attempt })
+      blameState(turn, job, chunk, plan.attempts.filter(isWarmRun))
       return true
     case 'accept':
       acceptValue(turn, job, chunk, plan)
@@ -129,10 +141,22 @@ function applyPlan(turn: Turn, job: Job, chunk: Chunk, plan: Plan): boolean {
   }
 }
 
+function endRepeat(turn: Turn, job: Job, chunk: Chunk, { repeat, differs }: PlanOf<'end-repeat'>): void {
+  const isErratic = differs && repeat.replays === undefined
+  if (isErratic) markNondeterministic(turn, job, chunk)
+  endAttempt(turn, { job, chunk, attempt: repeat }, 'RECALLED', isErratic ? UNVERIFIABLE : REPEATED)
+  if (differs && !isErratic) goCold(turn, job, chunk, true)
+}
+
+function blameState(turn: Turn, job: Job, chunk: Chunk, rejected: readonly RevealedAttempt[]): void {
+  for (const attempt of rejected) noteBlamedState(turn, { job, chunk, attempt })
+}
+
 /** Accepts a value. Its files are fetched before any payment is owed. */
 function acceptValue(turn: Turn, job: Job, chunk: Chunk, plan: PlanOf<'accept'>): void {
   noteComparison(turn, job, plan)
   for (const { attempt, fault } of plan.wrong) rejectWrongResult(turn, { job, chunk, attempt }, plan.value, fault)
+  blameState(turn, job, chunk, blamingState(plan))
   chunk.value = plan.value
   chunk.risk = plan.risk
   setChunkState(job, chunk, 'VERIFIED')
@@ -140,6 +164,10 @@ function acceptValue(turn: Turn, job: Job, chunk: Chunk, plan: PlanOf<'accept'>)
   dequeue(job, chunk)
   turn.saveChunk(job, chunk)
   fetchResult(turn, job, chunk)
+}
+
+function blamingState({ wrong }: PlanOf<'accept' | 'accept-late'>): readonly RevealedAttempt[] {
+  return wrong.filter(({ fault }) => fault === 'leftover-state').map(({ attempt }) => attempt)
 }
 
 function noteComparison(turn: Turn, { record }: Job, { comparisons, disagreements }: PlanOf<'accept'>): void {
@@ -261,7 +289,9 @@ function finalizeChunk(turn: Turn, job: Job, chunk: Chunk): void {
   queuePayment(turn, job, chunk)
 }
 
-function acceptLateResults(turn: Turn, job: Job, chunk: Chunk, { risk, wrong }: PlanOf<'accept-late'>): void {
+function acceptLateResults(turn: Turn, job: Job, chunk: Chunk, plan: PlanOf<'accept-late'>): void {
+  const { risk, wrong } = plan
+  blameState(turn, job, chunk, blamingState(plan))
   const isFinal = chunk.storedAt !== undefined
   for (const { attempt, fault } of wrong) rejectWrongResult(turn, { job, chunk, attempt }, chunk.value ?? '', fault)
   for (const attempt of attemptsIn(chunk, 'REVEALED')) {
@@ -285,13 +315,6 @@ function reopen(turn: Turn, job: Job, chunk: Chunk): void {
   noteDispute(turn, job, chunk, 'a late result differs from the decided one')
 }
 
-function undoDecision(turn: Turn, job: Job, chunk: Chunk): void {
-  revokeResult(turn, job, chunk)
-  for (const attempt of attemptsIn(chunk, 'VERIFIED'))
-    transitionAttempt<RevealedAttempt>(attempt, idOf({ job, chunk, attempt }), { state: 'REVEALED' })
-  requeue(turn, job, chunk)
-}
-
 function noteDispute(turn: Turn, job: Job, chunk: Chunk, text: string): void {
   job.record.disputes++
   turn.warn(text, { job: job.record.id, chunk: chunk.index })
@@ -309,7 +332,7 @@ export function auditBatches(turn: Turn, job: Job): void {
 
 /** Results that were not credible enough may be by now: their workers have proven themselves elsewhere. */
 export function reviewWaitingChunks(turn: Turn, job: Job): void {
-  if (!isAdaptive(job)) return
+  if (!isAdaptive(job) && !isWarmApp(job.record.spec.app.manifest)) return
   for (const chunk of chunksAt(job, job.active)) {
     const isLive = chunk.attempts.some(attempt => attemptIsLive(attempt.state))
     if (chunk.state === 'ACTIVE' && !isLive && attemptsIn(chunk, 'REVEALED').length > 0) reviewChunk(turn, job, chunk)

@@ -357,7 +357,7 @@ function startAudit(turn: Turn, { job, chunk, attempt }: Member): void {
   turn.saveChunk(job, chunk)
 }
 
-/** The coordinator makes one run at a time, so with long tasks and many workers it cannot do its share of audits. */
+/** The coordinator has few cores, so with long tasks and many workers it cannot do its share of audits. */
 const MAX_REFERENCE_BACKLOG_MS = 3_600_000
 
 function referenceBacklogMs(job: Job): number {

@@ -22,17 +22,11 @@ import {
   type RevealedAttempt,
   revealedAttempts
 } from '../../attempt.ts'
-import {
-  chunkNumericClass,
-  comparesBytes,
-  comparesContent,
-  isVerifiable,
-  provedNondeterministic
-} from '../comparability.ts'
+import { chunkNumericClass, comparesBytes, comparesContent, isVerifiable } from '../comparability.ts'
 import { attemptsWanted, mayRun, participants } from '../../scheduling/eligibility.ts'
 import { passesFor, weighedVote } from '../trust.ts'
 import { type Chunk, isStored, type Job, type JobRecord } from '../../job-state.ts'
-import { type CoordinatorState, RECONNECT_GRACE_MS } from '../../state.ts'
+import type { CoordinatorState } from '../../state.ts'
 import {
   canCheckResults,
   checksEachResult,
@@ -45,21 +39,22 @@ import {
   leftToBatch,
   passedChecker
 } from './checker-verdicts.ts'
-import { contradictsReference, isRepeatDue, referenceResult, repeatOf } from './repeat-runs.ts'
+import { contradictsReference, isRepeatDue, openRepeat, referenceResult, repeatOf } from './repeat-runs.ts'
+import { breakDeadlock, seekColdRun, staleWarmResults, type WarmPlan } from './cold-checks.ts'
+import { isWarmRun } from '../warm-runs.ts'
 import { referenceFailures, maxColluders } from '../collusion/unable-hosts.ts'
 import {
   hasIndependentQuorum,
-  isSignificant,
   lacksChecks,
   MAX_DIFFERING_RESULTS,
   maxRunsOf,
   UNPROVEN_QUORUM,
   othersMayCome,
-  outvotes,
   weighVotes
 } from '../collusion/votes.ts'
 import { attemptPolicy, isAuthoritative } from '../attempt-policy.ts'
-import { type Excuse, excuseFor, wasKilled } from './honest-differences.ts'
+import { type Blame, faultOf, isCertain } from './blame.ts'
+import { wasKilled } from './honest-differences.ts'
 import { tieBreak } from './tie-break.ts'
 import { mustBeChecked } from '../../result-feed.ts'
 import { isPlausibilityOnly } from '../../../model/checker-config.ts'
@@ -67,6 +62,7 @@ import { counted } from '../../../model/labels.ts'
 
 /** The next step for a chunk. `decideChunk` finds it and changes nothing; `applyPlan` carries it out. */
 export type Plan =
+  | WarmPlan
   /** for results that are about to come, or for a run that is under way or will be started */
   | { readonly kind: 'wait'; readonly for: 'results' | 'run' }
   /** run the result checker first */
@@ -86,7 +82,7 @@ export type Plan =
   | { readonly kind: 'run-again' }
   /** the coordinator runs the chunk itself */
   | { readonly kind: 'run-reference' }
-  /** its second run of the chunk is done; if that differs from the first, the app is non-deterministic */
+  /** a further run of its own is done; a repeat that differs shows non-determinism, and a replay leftover state */
   | { readonly kind: 'end-repeat'; readonly repeat: Attempt; readonly differs: boolean }
   /** the app's checker found these results wrong */
   | { readonly kind: 'reject'; readonly attempts: readonly RevealedAttempt[] }
@@ -114,11 +110,10 @@ interface WrongResult {
   readonly fault: Blame
 }
 
-/** Who is to blame for a result that differs from the accepted one. */
-export type Blame = 'worker' | 'own-machine' | 'app' | 'nondeterminism' | 'result-checker' | 'none' | 'unclear' | Excuse
-
 /** Compares a chunk's revealed results. */
 export function decideChunk(state: CoordinatorState, job: Job, chunk: Chunk, now: number): Plan {
+  const stale = staleWarmResults(job, chunk)
+  if (stale !== undefined) return stale
   if (isStored(chunk)) return decideLateResults(state, job, chunk, now)
   if (chunk.state !== 'ACTIVE' || revealIsDue(state, job, chunk)) return { kind: 'wait', for: 'results' }
   const first = followResultChecker(state, job, chunk)
@@ -127,6 +122,16 @@ export function decideChunk(state: CoordinatorState, job: Job, chunk: Chunk, now
   if (batched !== undefined) return { kind: 'wait-for-batch', attempt: batched }
   const decision = compareResults(state, job, chunk, now)
   if (decision.kind === 'agreed') return acceptValue(state, job, chunk, decision.value, now)
+  const plan = seekAgreement(state, job, chunk, decision)
+  return breakDeadlock(state, job, chunk, plan.kind === 'fail') ?? plan
+}
+
+function seekAgreement(
+  state: CoordinatorState,
+  job: Job,
+  chunk: Chunk,
+  decision: Exclude<Decision, { kind: 'agreed' }>
+): Plan {
   if (decision.kind === 'dispute') return chunk.disputed ? { kind: 'wait', for: 'run' } : { kind: 'dispute' }
   if (isAdaptive(job)) return seekCredibility(state, job, chunk, decision.missing)
   if (!chunk.disputed || !needsAnotherRun(chunk, decision.missing)) return { kind: 'ask-for-reveals' }
@@ -324,11 +329,11 @@ function acceptValue(state: CoordinatorState, job: Job, chunk: Chunk, value: str
   if (needsTrustedCrash(state, job, chunk, value))
     return chunk.audit === 'trusted' ? { kind: 'wait', for: 'run' } : { kind: 'run-reference' }
   if (lacksRequestedCheck(job, chunk, value)) return seekRequestedCheck(state, job, chunk)
-  const further = tieBreak(state, job, chunk, value)
+  const further = tieBreak(state, job, chunk, value) ?? seekColdRun(state, job, chunk, value)
   if (further !== undefined) return further
   const compared = attemptsIn(chunk, 'REVEALED')
   const reference = referenceResult(state, chunk)
-  const repeat = reference === undefined ? undefined : repeatOf(chunk, reference)
+  const repeat = reference && (openRepeat(chunk, reference) ?? repeatOf(chunk, reference))
   if (reference !== undefined && repeat?.state === 'REVEALED') {
     const verdict = verdictAbout(job, chunk, repeat, reference.result.value)
     if (verdict === 'yes' && comparesBytes(job)) return { kind: 'compare-content' }
@@ -379,40 +384,6 @@ function needsTrustedCrash(state: CoordinatorState, job: Job, chunk: Chunk, valu
   )
 }
 
-function faultOf(
-  state: CoordinatorState,
-  job: Job,
-  chunk: Chunk,
-  attempt: RevealedAttempt,
-  accepted: string,
-  isAppsFault: boolean,
-  now: number
-): Blame {
-  if (provedNondeterministic(job)) return 'nondeterminism'
-  if (hasOwnChecker(job) && verdictAbout(job, chunk, attempt, accepted) !== 'no') return 'result-checker'
-  if (job.record.spec.app.manifest.determinism === 'none') return 'none'
-  const excuse = attempt.own === true ? undefined : excuseFor(state, { job, chunk, attempt }, accepted)
-  // two colluders must not get an honest worker excluded
-  if (excuse !== undefined) return isCertain(state, job, chunk, accepted, now) ? excuse : 'unclear'
-  if (isAppsFault) return 'app'
-  if (attempt.own === true) return 'own-machine'
-  return isCertain(state, job, chunk, accepted, now) ? 'worker' : 'unclear'
-}
-
-/** Credibility required for a strike, regardless of the job's confidence. */
-const MIN_STRIKE_CREDIBILITY = 0.989999
-
-/** True if a value is certain enough to blame dissenters. One untrusted vote never is. */
-function isCertain(state: CoordinatorState, job: Job, chunk: Chunk, value: string, now: number): boolean {
-  const voters = revealedAttempts(chunk)
-  if (hasOwnChecker(job) || voters.some(voter => isAuthoritative(voter) && countedValue(voter) === value)) return true
-  if (!outvotes(state, job, chunk, value, now) || !isSignificant(state, job, chunk, value)) return false
-  // fixed-replica jobs do not wait for missing hosts, and attackers reconnect first after an outage
-  if (!isAdaptive(job)) return now >= state.responsiveSince + RECONNECT_GRACE_MS
-  const best = mostCredible(weighVotes(state, job, voters, now))
-  return best?.value === value && best.credibility >= MIN_STRIKE_CREDIBILITY
-}
-
 function without(attempts: readonly RevealedAttempt[], wrong: readonly WrongResult[]): readonly RevealedAttempt[] {
   return attempts.filter(attempt => !wrong.some(other => other.attempt === attempt))
 }
@@ -425,7 +396,8 @@ export function decideLateResults(state: CoordinatorState, job: Job, chunk: Chun
   const canReopen =
     comparesBytes(job) &&
     differing.some(({ worker }) => worker !== state.self) &&
-    (!attemptsIn(chunk, 'VERIFIED').some(({ worker }) => worker === state.self) || isRepeatDue(state, job, chunk))
+    (!attemptsIn(chunk, 'VERIFIED').some(run => run.worker === state.self && !isWarmRun(run)) ||
+      isRepeatDue(state, job, chunk))
   // bytes that differ from the accepted ones may well have the same content
   if (comparesContent(job) && differing.length > 0 && !isStored(chunk)) return { kind: 'compare-again' }
   if (canReopen && mayTurnOutWrong(state, job, chunk, differing, now)) return { kind: 'reopen' }
@@ -449,6 +421,7 @@ export function decideLateResults(state: CoordinatorState, job: Job, chunk: Chun
 /** Arrival order must not decide: a forged result comes first and would discredit the honest worker. */
 function mayTurnOutWrong(state: CoordinatorState, job: Job, chunk: Chunk, against: Attempt[], now: number): boolean {
   if (canRunReference(state, job, chunkNumericClass(chunk))) return true
+  if (attemptsIn(chunk, 'VERIFIED').every(isWarmRun)) return true
   if (attemptsIn(chunk, 'VERIFIED').some(isAuthoritative)) return false
   if (against.some(isAuthoritative)) return true
   return isAdaptive(job) && !isCertain(state, job, chunk, chunk.value ?? '', now)

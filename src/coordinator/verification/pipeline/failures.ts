@@ -3,6 +3,7 @@ import { LIMITS } from '../../../model/limits.ts'
 import type { Reason, ReasonCode } from '../../../model/reasons.ts'
 import { attemptIsLive } from '../../../model/states.ts'
 import type { Usage } from '../../../model/task.ts'
+import { usageFromWire } from '../../../protocol/codec.ts'
 import type { Failed } from '../../../protocol/control.ts'
 import { type Backoff, backoff } from '../../../util/backoff.ts'
 import { type Attempt, attemptsIn, hostOf, resultsDiffer, revealedAttempts } from '../../attempt.ts'
@@ -55,9 +56,10 @@ interface Failure {
 /** How long a chunk waits after a failure. */
 const RETRY: Backoff = { firstMs: 250, maxMs: 30_000 }
 
-export function onTaskFailed(turn: Turn, worker: string, failure: Failure & Pick<Failed, 'attempt'>): void {
+export function onTaskFailed(turn: Turn, worker: string, failure: Failure & Pick<Failed, 'attempt' | 'usage'>): void {
   const found = findAttempt(turn.state, worker, failure.attempt)
-  if (found !== undefined && attemptIsLive(found.attempt.state)) onFailed(turn, found, failure)
+  if (found !== undefined && attemptIsLive(found.attempt.state))
+    onFailed(turn, found, { ...failure, ...(failure.usage && { usage: usageFromWire(failure.usage) }) })
 }
 
 /**

@@ -6,7 +6,9 @@ import type { CoordinatorState } from '../../state.ts'
 import { isAuthoritative } from '../attempt-policy.ts'
 import { maxColluders } from '../collusion/unable-hosts.ts'
 import { demandsEqualContent, hasComparator } from '../comparability.ts'
+import { isWarmRun } from '../warm-runs.ts'
 import { hasOwnChecker, verdictAbout } from './checker-verdicts.ts'
+import { mayStemFromState } from './repeat-runs.ts'
 
 /**
  * An honest explanation for a result that differs from the accepted one. It spares the worker a strike, but the result
@@ -16,8 +18,9 @@ import { hasOwnChecker, verdictAbout } from './checker-verdicts.ts'
  * - `numeric-class`: no run on a machine like its own contradicts it
  * - `near-miss`: it is close, or differs only in standard error
  * - `not-understood`: the comparator could not read the files, and the app does not promise equal bytes
+ * - `leftover-state`: earlier chunks in a warm process may have changed one of the two results
  */
-export const EXCUSES = ['killed', 'numeric-class', 'near-miss', 'not-understood'] as const
+export const EXCUSES = ['killed', 'numeric-class', 'near-miss', 'not-understood', 'leftover-state'] as const
 export type Excuse = (typeof EXCUSES)[number]
 
 /** Returns `unclear` if the two results were never compared, and undefined if the difference deserves a strike. */
@@ -26,8 +29,21 @@ export function excuseFor(
   found: AttemptContext<RevealedAttempt>,
   accepted: string
 ): Excuse | 'unclear' | undefined {
-  const { job, chunk, attempt } = found
+  const { chunk, attempt } = found
   const supporters = revealedAttempts(chunk).filter(other => countedValue(other) === accepted)
+  const excuse = excuseByMachine(state, found, accepted, supporters)
+  if (excuse !== undefined) return excuse
+  if (supporters.every(isWarmRun) && supporters.length > 0) return 'unclear'
+  return mayStemFromState(state, chunk, attempt) ? 'leftover-state' : undefined
+}
+
+function excuseByMachine(
+  state: CoordinatorState,
+  found: AttemptContext<RevealedAttempt>,
+  accepted: string,
+  supporters: readonly RevealedAttempt[]
+): Excuse | 'unclear' | undefined {
+  const { job, chunk, attempt } = found
   if ([attempt, ...supporters].some(run => wasKilled(job, run))) return 'killed'
   if (hasOwnChecker(job)) return undefined
   const isAlike = hasLikeWitness(state, found, supporters)

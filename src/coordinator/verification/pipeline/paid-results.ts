@@ -10,6 +10,7 @@ import { weighSupport } from './unpaid-results.ts'
 import type { ReuseObstacle } from '../../../model/reuse.ts'
 import { setRisk, uncountResult } from '../../job-counts.ts'
 import { passedChecker } from './checker-verdicts.ts'
+import { restsOnWarmRun, WARM_RESULTS } from '../warm-runs.ts'
 
 // Payment cannot make a result final: workers can demand it at any time, and so get ahead of their audits. While a job
 // runs, a penalized worker's paid results are verified again. It keeps the pay, since receipts are monotonic. Paid
@@ -20,11 +21,11 @@ const READ_BATCH_SIZE = 256
 
 /**
  * Queues a penalized worker's paid results for review before the job can end.
- * @param worker a peer ID, or a host to cover all its keys
+ * @param worker a peer ID, a host to cover all its keys, or `WARM_RESULTS`
  */
 export function doubtPaidResults(turn: Turn, job: Job, worker: string): void {
   const { record } = job
-  const isOfAll = isDistrusted(job, worker)
+  const isOfAll = worker === WARM_RESULTS || isDistrusted(job, worker)
   // `paidChunks` has only the results that relied on reputation
   const paid = isOfAll ? decidedChunks(job) : job.paidChunks.get(worker)
   if (paid === undefined) return
@@ -70,6 +71,12 @@ export function onPaidRead(turn: Turn, job: Job, read: readonly Chunk[]): void {
     if (known?.state !== 'DECIDED' || known.epoch !== chunk.epoch) continue
     const supporters = attemptsIn(chunk, 'SETTLED')
     const isDoubted = (name = ''): boolean => record.doubted?.includes(name) === true
+    // how a reused result was computed is not known
+    if (isDoubted(WARM_RESULTS) && (chunk.reused !== undefined || restsOnWarmRun(supporters))) {
+      if (chunk.reused === undefined) restartPaidChunk(turn, job, chunk, supporters)
+      else restartReusedChunk(turn, job, chunk, 'LESS_VERIFIED')
+      continue
+    }
     if (!(chunk.reused?.by ?? supporters).some(({ worker, network }) => isDoubted(worker) || isDoubted(network)))
       continue
     const runs = chunk.reused?.by ?? supporters.map(({ worker, result }) => ({ worker, value: result.value }))
@@ -114,7 +121,7 @@ function restartPaidChunk(turn: Turn, job: Job, stored: Chunk, credible: readonl
   retractResult(turn, job, stored)
   const why = reason(
     'REVOKED',
-    'it was paid, and rests on a worker that was caught or distrusted later: it does not count'
+    'it was paid, and rests on a worker or a warm process that came into doubt later: it does not count'
   )
   const isSecondTime = attemptsIn(chunk, 'REVOKED').some(isPaid)
   for (const attempt of supporters) {

@@ -5,7 +5,7 @@ import { COALITION } from '../collusion/hosts.ts'
 import { canRunReference, mayRunReference, runsHere } from '../local-checks.ts'
 import { isAdaptive, plannedReplicas } from '../policy.ts'
 import { signAttestation } from '../../../verification/commitment.ts'
-import { closeAdoption, type Attempt, attemptsIn, openAttempts, revealAttempt } from '../../attempt.ts'
+import { closeAdoption, type Attempt, attemptsIn, openAttempts, resultsDiffer, revealAttempt } from '../../attempt.ts'
 import type { ReferenceOutcome } from '../../events.ts'
 import { endAttempt, findAttempt, requeue } from '../../scheduling/attempts.ts'
 import {
@@ -26,7 +26,10 @@ import { reviewChunk } from './apply.ts'
 import { isAuditedHere } from './decide.ts'
 import { onFailed } from './failures.ts'
 import { recallUnverifiable } from './nondeterminism.ts'
-import { isRepeatDue, referenceResult } from './repeat-runs.ts'
+import { withdrawUnpaidWarmResults } from './leftover-state.ts'
+import { historyOf, mayRunWarm } from '../warm-runs.ts'
+import { workMs } from '../../scheduling/estimates.ts'
+import { dueRepeat, isRepeatDue, referenceResult } from './repeat-runs.ts'
 import { askForReveals } from './reveal-requests.ts'
 import { lacksChecks } from '../collusion/votes.ts'
 import { isAuthoritative } from '../attempt-policy.ts'
@@ -40,6 +43,7 @@ import { useCurrentApp } from '../../job-app.ts'
 /** Starts pending reference runs, up to the concurrency limit. */
 export function startReferenceRuns(turn: Turn, job: Job): void {
   if (provedNondeterministic(job)) for (const chunk of recallUnverifiable(turn, job)) reviewChunk(turn, job, chunk)
+  for (const chunk of withdrawUnpaidWarmResults(turn, job)) reviewChunk(turn, job, chunk)
   if (!canRunReference(turn.state, job)) return
   if (isLargePool(turn.state)) queueReferenceRuns(turn, job)
   if (!mayRunReference(turn.state, job)) return
@@ -47,11 +51,11 @@ export function startReferenceRuns(turn: Turn, job: Job): void {
   const active = chunksAt(job, job.active)
   // repeats first: until one is done, workers may get chunks that they cannot be paid for
   const contradicted = active.find(chunk => needsRepeat(turn.state, job, chunk))
-  if (contradicted !== undefined) return startReferenceRun(turn, job, contradicted)
+  if (contradicted !== undefined) startReferenceRun(turn, job, contradicted)
   for (const chunk of active) if (awaitsReference(chunk)) startReferenceRun(turn, job, chunk)
   for (const chunk of active)
     if (mayRunReference(turn.state, job) && lacksChecks(turn.state, job, chunk)) startReferenceRun(turn, job, chunk)
-  if (runsHere(turn.state, job)) runNextChunk(turn, job)
+  if (runsHere(turn.state, job)) runNextChunks(turn, job)
   else if (isAdaptive(job)) {
     runMissingChecks(turn, job)
     runOverdueCheck(turn, job, active)
@@ -85,7 +89,12 @@ function startQueuedRun(turn: Turn, job: Job): void {
     if (chunk !== undefined && needsReferenceRun(turn, job, chunk)) startReferenceRun(turn, job, chunk)
     if (!mayRunReference(turn.state, job)) return
   }
-  if (runsHere(turn.state, job)) runNextChunk(turn, job)
+  if (runsHere(turn.state, job)) runNextChunks(turn, job)
+}
+
+function runNextChunks(turn: Turn, job: Job): void {
+  const { referenceRuns } = turn.state
+  for (let before = -1; referenceRuns.size > before; runNextChunk(turn, job)) before = referenceRuns.size
 }
 
 /** Runs the next requeued or fresh chunk. */
@@ -169,7 +178,10 @@ export function startReferenceRun(turn: Turn, job: Job, chunk: Chunk): void {
     (openAttempts(chunk).some(({ worker }) => worker === state.self) && !isRepeatDue(state, job, chunk))
   )
     return
-  const delayMs = repeatDelayMs(turn, job, chunk)
+  const repeat = dueRepeat(state, job, chunk)
+  const replayed = repeat?.replays
+  const delayMs = replayed === undefined ? repeatDelayMs(turn, job, chunk) : 0
+  const isWarm = repeat === undefined && mayRunWarm(job, chunk, state.self)
   useCurrentApp(job, chunk)
   chunk.epoch++
   const attempt: Attempt = {
@@ -181,6 +193,8 @@ export function startReferenceRun(turn: Turn, job: Job, chunk: Chunk): void {
     ...currentRevision(job, chunk),
     ...(comparesByClass(job) ? { numericClass: coordinatorClass(state, job) } : {}),
     ...machineTraits(state, job),
+    ...(isWarm ? { mayBeWarm: true } : {}),
+    ...(replayed === undefined ? {} : { replays: replayed.epoch }),
     leasedAt: now,
     ahead: 0,
     state: 'RUNNING',
@@ -191,8 +205,17 @@ export function startReferenceRun(turn: Turn, job: Job, chunk: Chunk): void {
   state.referenceRuns.add(attemptKey(id))
   countExecution(job, 'coordinator')
   requeue(turn, job, chunk)
-  turn.effect({ kind: 'run-reference', attempt: id, ...(delayMs > 0 ? { delayMs } : {}) })
+  turn.effect({
+    kind: 'run-reference',
+    attempt: id,
+    ...(delayMs > 0 ? { delayMs } : {}),
+    ...(isWarm ? { isWarm } : {}),
+    ...(replayed === undefined ? {} : { after: historyOf(replayed).slice(-Math.ceil(MAX_REPLAY_MS / workMs(job))) })
+  })
 }
+
+/** Bounds the work that a worker can cause by naming earlier chunks. */
+const MAX_REPLAY_MS = 600_000
 
 /** Zip files count time in steps of two seconds. */
 const CLOCK_STEP_MS = 2000
@@ -220,6 +243,7 @@ export function onReferenceDone(turn: Turn, id: AttemptId, outcome: ReferenceOut
     else if (isAuditedHere(chunk)) giveUpAudit(turn, found, outcome.reason)
     else if (isTooLarge && !hasOwnChecker(job)) leaveToWorkers(turn, found, outcome.reason)
     else if (isTooLarge && mayRestart(found)) dropDispute(turn, found)
+    else if (isRoutineColdCheck(job, chunk)) giveUpAudit(turn, found, outcome.reason)
     else onFailed(turn, found, outcome)
     return
   }
@@ -230,6 +254,11 @@ export function onReferenceDone(turn: Turn, id: AttemptId, outcome: ReferenceOut
   turn.saveChunk(job, chunk)
   askForReveals(turn, job, chunk)
   reviewChunk(turn, job, chunk)
+}
+
+/** Its results were agreed before, and the app may fail only on this machine. */
+function isRoutineColdCheck({ record }: Job, chunk: Chunk): boolean {
+  return record.coldCheck?.chunk === chunk.index && attemptsIn(chunk, 'REVEALED').length > 0 && !resultsDiffer(chunk)
 }
 
 /** A failed repeat run shows nothing, so the first run decides the chunk. */
@@ -276,14 +305,11 @@ function leaveToWorkers(turn: Turn, found: AttemptContext, why: Reason): void {
   }
 }
 
-/** The coordinator could not run a chunk to check a trusted peer, whose result therefore stands. */
+/** The coordinator could not run a chunk to check a trusted peer or a warm process, whose result therefore stands. */
 function giveUpAudit(turn: Turn, found: AttemptContext, why: Reason): void {
   const { job, chunk } = found
   delete chunk.audit
   endAttempt(turn, found, 'FAILED', why)
-  turn.warn(`a trusted worker's result could not be checked here: ${why.text}`, {
-    job: job.record.id,
-    chunk: chunk.index
-  })
+  turn.warn(`a result could not be checked here: ${why.text}`, { job: job.record.id, chunk: chunk.index })
   reviewChunk(turn, job, chunk)
 }

@@ -3,6 +3,7 @@ import { fileListProblem, resultHash } from '../../../model/files.ts'
 import { comparePaths } from '../../../model/paths.ts'
 import { reason } from '../../../model/reasons.ts'
 import type { AttemptId } from '../../../model/task.ts'
+import { usageFromWire } from '../../../protocol/codec.ts'
 import type { Reveal } from '../../../protocol/control.ts'
 import { attestationIsValid, opensCommitment } from '../../../verification/commitment.ts'
 import {
@@ -26,6 +27,7 @@ import { awaitsReveals } from './decide.ts'
 import { askForReveal, noteCommit, recallIfUnwanted } from './reveal-requests.ts'
 import { rejectAndStrike } from './strikes.ts'
 import { mayRevealDirectly, skipsCommitment } from '../attempt-policy.ts'
+import { setupMsOf } from '../../billing/setup-pay.ts'
 import { isAbsent } from '../../scheduling/absence.ts'
 
 /** Validates a reveal against its commitment, then reviews the chunk. */
@@ -47,7 +49,7 @@ export function onReveal(turn: Turn, worker: string, reveal: Reveal): void {
     rejectAndStrike(turn, found, 'BAD_REVEAL', fault)
     return
   }
-  if (reveal.usage !== undefined) attempt.usage = reveal.usage
+  if (reveal.usage !== undefined) attempt.usage = usageFromWire(reveal.usage)
   // redraw: an attacker could learn whether an accomplice was drawn, and reveal a forgery only then
   if (revealedAttempts(chunk).length === 0) job.live.drawnVerifiers.delete(chunk.index)
   // it could also collect checks with a decoy result that it later withdraws
@@ -109,8 +111,10 @@ function revealProblem(
  */
 function measure(turn: Turn, { job, attempt }: AttemptContext<CommittedAttempt>, reportedMs: number): void {
   const { leasedAt, ahead, commitment } = attempt
-  const took = commitment.at - leasedAt
-  const ranMs = Math.min(took, reportedMs)
+  // a set-up says nothing about the next chunks
+  const setupMs = setupMsOf(attempt, Math.min(commitment.at - leasedAt, reportedMs))
+  const took = commitment.at - leasedAt - setupMs
+  const ranMs = Math.min(took, reportedMs - setupMs)
   const totalMs = ranMs + (attempt.resumedMs ?? 0)
   job.durations.add(totalMs, hostOf(attempt))
   job.live.hostMs.set(hostOf(attempt), totalMs)
@@ -122,7 +126,12 @@ function measure(turn: Turn, { job, attempt }: AttemptContext<CommittedAttempt>,
   worker.overheadMs = worker.overheadMs * 0.9 + overhead * 0.1
   const { slotFreeAt, at: committedAt } = commitment
   if (slotFreeAt !== undefined)
-    worker.roundTripMs = updateRoundTrip(worker.roundTripMs, { leasedAt, slotFreeAt, committedAt, ranMs })
+    worker.roundTripMs = updateRoundTrip(worker.roundTripMs, {
+      leasedAt,
+      slotFreeAt,
+      committedAt,
+      ranMs: ranMs + setupMs
+    })
 }
 
 /** A reveal is not overdue while its content is being transferred. */

@@ -36,7 +36,7 @@ import type { Turn } from '../../turn.ts'
 import { attemptsWanted, awardedWorkers, canBeTaken } from '../../scheduling/eligibility.ts'
 import { leaseQuotaObstacle, chargeRejectedResult } from '../../scheduling/lease-quota.ts'
 import { checksEachResult, hasOwnChecker, verdictAbout } from './checker-verdicts.ts'
-import type { Blame } from './decide.ts'
+import type { Blame } from './blame.ts'
 import { doubtPaidResults } from './paid-results.ts'
 import { reviewOnce, reviewResults, supportOf } from './unpaid-results.ts'
 import { outvotes } from '../collusion/votes.ts'
@@ -47,6 +47,7 @@ import { noteDifference, noteKilledCommand, noteImplausibleResult } from './excl
 import { tellRestrictions } from '../restrictions.ts'
 import { type Excuse, EXCUSES, wasKilled } from './honest-differences.ts'
 import { tallyOf } from '../tallies.ts'
+import { isWarmRun } from '../warm-runs.ts'
 import { recordClaim } from '../../billing/back-pay.ts'
 import { isPlausibilityOnly } from '../../../model/checker-config.ts'
 
@@ -68,7 +69,10 @@ export function rejectWrongResult(
   if (excuse !== undefined) limitExcusedResults(turn, found, excuse, isKilled)
 }
 
-/** Rejects a result to which the app's checker said no. An honest machine can give an implausible one. */
+/**
+ * Rejects a result to which the app's checker said no. An honest machine can give an implausible one, or a wrong one in
+ * a warm process.
+ */
 export function rejectByChecker(turn: Turn, found: AttemptContext<RevealedAttempt>): void {
   const { job, chunk, attempt } = found
   const text = `the app's checker finds its result ${short(attempt.result.value)}`
@@ -80,6 +84,14 @@ export function rejectByChecker(turn: Turn, found: AttemptContext<RevealedAttemp
     // a newcomer starts again too, or failing half of its checks would still prove it
     savePenalty(turn, withoutPasses(reputationOf(turn.state, attempt.worker), job.appClass, turn.now))
     noteImplausibleResult(turn, found)
+  } else if (isWarmRun(attempt)) {
+    const why = reason(
+      'RESULT_CHECKER_REJECTED',
+      `${text} wrong, which is no strike, since it came from a warm process`
+    )
+    exclude(chunk, attempt.worker)
+    endAttempt(turn, found, 'REJECTED', why)
+    demoteWorker(turn, found)
   } else rejectAndStrike(turn, found, 'WRONG_RESULT', `${text} wrong`)
   chargeHost(turn, found, 'no')
 }
@@ -267,6 +279,7 @@ const BLAMELESS = {
   'numeric-class': ['RESULTS_DIFFER', 'the two come from different kinds of machine'],
   'near-miss': ['RESULTS_DIFFER', 'honest machines differ like that'],
   'not-understood': ['RESULTS_DIFFER', 'the comparator cannot judge such files'],
+  'leftover-state': ['RESULTS_DIFFER', 'earlier chunks in its warm process may have changed it'],
   unclear: ['WRONG_RESULT', 'too few others vouch for the accepted one']
 } as const
 

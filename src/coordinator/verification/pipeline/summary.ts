@@ -33,6 +33,7 @@ export function verificationWarnings(state: CoordinatorState, job: Job, now: num
   const excluded = (record.excluded ?? []).filter(({ terms }) => terms === exclusionTerms(job)).map(({ text }) => text)
   return [
     ...determinismWarnings(record),
+    leftoverStateWarning(record),
     record.ignoresMetadata === true ? IGNORES_METADATA : undefined,
     ...uncheckedWarnings(record),
     differenceAdvice(record),
@@ -42,6 +43,16 @@ export function verificationWarnings(state: CoordinatorState, job: Job, now: num
     earlierExclusions(state, job, now),
     reusedFromDismissed(state, record)
   ].filter(it => it !== undefined)
+}
+
+function leftoverStateWarning({ leftoverState, spec }: JobRecord): string | undefined {
+  if (leftoverState === undefined) return undefined
+  return (
+    `the results of ${spec.app.manifest.name} ${leftoverState.isProved ? 'depend' : 'may depend'} on what its warm ` +
+    `process has handled before, as chunk ${leftoverState.chunk} shows. The job went on with one process for each ` +
+    'chunk, and computed its warm results again. To run warm, keep nothing from one chunk to the next but the ' +
+    'set-up ("nightshift app test DIR --repeat 3" shows what differs)'
+  )
 }
 
 const IGNORES_METADATA =

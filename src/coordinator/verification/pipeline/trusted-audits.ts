@@ -9,7 +9,7 @@ import { auditSecretOf, isAuditedThoughTrusted } from '../../../verification/aud
 import { hasOwnChecker } from './checker-verdicts.ts'
 import { mustBeChecked } from '../../result-feed.ts'
 
-/** Per job: one running and one waiting. Reference runs are serial, so 100 busy slots would outpace them. */
+/** Per job. The coordinator has few cores, so 100 busy slots would outpace its reference runs. */
 const MAX_OPEN_OWN_AUDITS = 2
 
 /**

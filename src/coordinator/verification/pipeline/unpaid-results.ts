@@ -89,8 +89,16 @@ function revokeAttempt(turn: Turn, found: AttemptContext, evidence: Evidence | u
   requeue(turn, job, chunk)
 }
 
+/** The chunk's results are compared again, and nothing is owed for them. */
+export function undoDecision(turn: Turn, job: Job, chunk: Chunk): void {
+  revokeResult(turn, job, chunk)
+  for (const attempt of attemptsIn(chunk, 'VERIFIED'))
+    transitionAttempt<RevealedAttempt>(attempt, idOf({ job, chunk, attempt }), { state: 'REVEALED' })
+  requeue(turn, job, chunk)
+}
+
 /** Revokes a chunk's accepted value and the pay owed for it. */
-export function revokeResult(turn: Turn, job: Job, chunk: Chunk): void {
+function revokeResult(turn: Turn, job: Job, chunk: Chunk): void {
   if (chunk.storedAt !== undefined) {
     retractResult(turn, job, chunk)
     removeUnpaid(turn.state, job, chunk)

@@ -1,0 +1,122 @@
+// Decides when a chunk with warm results needs a cold run, and when the job must go on cold. leftover-state.ts applies
+// these plans.
+import { attemptIsLive } from '../../../model/states.ts'
+import {
+  type Attempt,
+  attemptsIn,
+  countedValue,
+  largestAgreement,
+  resultsDiffer,
+  type RevealedAttempt,
+  revealedAttempts
+} from '../../attempt.ts'
+import { currentAppIndex } from '../../job-app.ts'
+import type { Chunk, Job } from '../../job-state.ts'
+import { attemptsWanted, mayRun, participants } from '../../scheduling/eligibility.ts'
+import type { CoordinatorState } from '../../state.ts'
+import { isAuthoritative } from '../attempt-policy.ts'
+import { maxColluders, referenceFailures } from '../collusion/unable-hosts.ts'
+import { chunkNumericClass, isVerifiable } from '../comparability.ts'
+import { canRunReference } from '../local-checks.ts'
+import { fixedReplicas } from '../policy.ts'
+import { isWarmRun, runsWarm } from '../warm-runs.ts'
+import { referenceResult } from './repeat-runs.ts'
+
+export type WarmPlan =
+  /** these warm results no longer count */
+  | { readonly kind: 'withdraw'; readonly attempts: readonly RevealedAttempt[] }
+  /** the chunk gets a cold run; `isRoutine` if nothing has differed */
+  | { readonly kind: 'run-cold'; readonly isHere: boolean; readonly isRoutine: boolean }
+  /** `isProved`: the evidence cannot be the work of a coalition */
+  | { readonly kind: 'go-cold'; readonly isProved: boolean }
+
+type Waiting = { readonly kind: 'wait'; readonly for: 'run' } | { readonly kind: 'ask-for-reveals' }
+
+const WAIT: Waiting = { kind: 'wait', for: 'run' }
+
+/** Runs that began before their job went cold still end warm. */
+export function staleWarmResults({ record }: Job, chunk: Chunk): WarmPlan | undefined {
+  const attempts = record.leftoverState === undefined ? [] : attemptsIn(chunk, 'REVEALED').filter(isWarmRun)
+  return attempts.length === 0 ? undefined : { kind: 'withdraw', attempts }
+}
+
+/** What must happen before an agreed value is accepted, if anything. */
+export function seekColdRun(
+  state: CoordinatorState,
+  job: Job,
+  chunk: Chunk,
+  value: string
+): WarmPlan | Waiting | undefined {
+  if (!chunk.attempts.some(isWarmRun) || !isVerifiable(job) || fixedReplicas(job) === 1) return undefined
+  const holders = revealedAttempts(chunk).filter(attempt => countedValue(attempt) === value)
+  const isHere = canRunHere(state, job, chunk)
+  const differs = resultsDiffer(chunk)
+  // a result that decides by itself must be a cold one
+  const reference = referenceResult(state, chunk)
+  const overriding = (reference === undefined ? holders.filter(isAuthoritative) : [reference]).filter(isWarmRun)
+  if (
+    overriding.length > 0 &&
+    (differs || chunk.runsCold === true) &&
+    (reference !== undefined || (differs && !isHere))
+  )
+    return { kind: 'withdraw', attempts: overriding }
+  if (!holders.every(isWarmRun))
+    return !isHere && runsWarm(job) && hasWithdrawnOther(chunk, value) ? { kind: 'go-cold', isProved: true } : undefined
+  const isRoutine = !differs && chunk.runsCold !== true
+  if (isRoutine && !isColdCheckDue(job, chunk)) return awaitsColdCheck(job) ? WAIT : undefined
+  if (isHere) return chunk.audit === 'trusted' && !isRoutine ? WAIT : { kind: 'run-cold', isHere, isRoutine }
+  if (holders.some(isAuthoritative)) return undefined
+  if (chunk.attempts.some(({ state }) => attemptIsLive(state)))
+    return isRoutine ? undefined : { kind: 'ask-for-reveals' }
+  if (!isAnyHostLeft(state, job, chunk)) return differs ? goCold(state, job, chunk) : undefined
+  return attemptsWanted(chunk) > 0 && !isRoutine ? WAIT : { kind: 'run-cold', isHere, isRoutine }
+}
+
+/** Warm results differ, and no further run can settle that. The chunk would otherwise wait for ever, or fail. */
+export function breakDeadlock(state: CoordinatorState, job: Job, chunk: Chunk, fails: boolean): WarmPlan | undefined {
+  if (!revealedAttempts(chunk).some(isWarmRun) || !resultsDiffer(chunk) || canRunHere(state, job, chunk))
+    return undefined
+  const mayGoOn = chunk.attempts.some(({ state }) => attemptIsLive(state)) || isAnyHostLeft(state, job, chunk)
+  return fails || !mayGoOn ? goCold(state, job, chunk) : undefined
+}
+
+function goCold(state: CoordinatorState, job: Job, chunk: Chunk): WarmPlan {
+  const wrong = revealedAttempts(chunk).length - largestAgreement(chunk)
+  return { kind: 'go-cold', isProved: exceedsCoalition(state, job, chunk, wrong) }
+}
+
+export function exceedsCoalition(state: CoordinatorState, job: Job, chunk: Chunk, hosts: number): boolean {
+  return hosts > Math.max(1, maxColluders(state, job, chunk))
+}
+
+function canRunHere(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
+  const hasResult = referenceResult(state, chunk) !== undefined
+  return canRunReference(state, job, chunkNumericClass(chunk)) && (hasResult || referenceFailures(state, chunk) === 0)
+}
+
+function isAnyHostLeft(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
+  return participants(state, job).some(worker => worker.connected && mayRun(job, chunk, worker, Infinity))
+}
+
+/** True if a trusted worker's warm result was set aside, and cold runs have given another. */
+function hasWithdrawnOther({ attempts }: Chunk, value: string): boolean {
+  const isOther = ({ state, result }: Attempt): boolean => state === 'REVOKED' && result?.value !== value
+  return attempts.some(attempt => isAuthoritative(attempt) && isWarmRun(attempt) && isOther(attempt))
+}
+
+/** A job has its second cold check after this many results, and each further one after this multiple. */
+const COLD_CHECK_GROWTH = 64
+
+/** Warm runs with the same history agree on the same wrong result, so their agreement shows nothing about state. */
+function isColdCheckDue({ record: { spec, coldCheck, verified } }: Job, chunk: Chunk): boolean {
+  if ((chunk.app ?? 0) !== currentAppIndex(spec)) return false
+  if (coldCheck?.app !== spec.app.hash) return true
+  return verified >= COLD_CHECK_GROWTH * (coldCheck.verified < COLD_CHECK_GROWTH ? 1 : coldCheck.verified)
+}
+
+/** Results that steer the job's owner are acted on at once, so it is too late to revoke them. */
+function awaitsColdCheck({ record: { coldCheck, open, spec }, chunks }: Job): boolean {
+  const checked = chunks[coldCheck?.chunk ?? -1]
+  const isUnderWay = checked?.state === 'ACTIVE' && checked.audit === 'trusted'
+  return isUnderWay && (open !== undefined || spec.config.until !== undefined)
+}

@@ -1,0 +1,105 @@
+// Carries out the plans of cold-checks.ts.
+import { reason } from '../../../model/reasons.ts'
+import {
+  attemptsIn,
+  hostOf,
+  openAttempts,
+  resultsDiffer,
+  type RevealedAttempt,
+  revealedAttempts
+} from '../../attempt.ts'
+import { payAndRevoke } from '../../billing/settlement.ts'
+import { type AttemptContext, type Chunk, chunksAt, type Job } from '../../job-state.ts'
+import { endAttempt, firstQuorum, notifyAccepted, requeue } from '../../scheduling/attempts.ts'
+import { earnLeases, LEASES_PER_RESULT } from '../../scheduling/lease-quota.ts'
+import type { Turn } from '../../turn.ts'
+import { tallyOf } from '../tallies.ts'
+import { isWarmRun, restsOnWarmRun, WARM_RESULTS } from '../warm-runs.ts'
+import { exceedsCoalition, type WarmPlan } from './cold-checks.ts'
+import { doubtPaidResults } from './paid-results.ts'
+import { undoDecision } from './unpaid-results.ts'
+
+const WITHDRAWN = reason('NOT_DETERMINISTIC', 'it came from a warm process, and the chunk needs a cold run')
+
+export function runCold(
+  turn: Turn,
+  job: Job,
+  chunk: Chunk,
+  { isHere, isRoutine }: Extract<WarmPlan, { kind: 'run-cold' }>
+): void {
+  const { record } = job
+  if (isRoutine) record.coldCheck = { app: record.spec.app.hash, chunk: chunk.index, verified: record.verified }
+  chunk.runsCold = true
+  if (isHere) chunk.audit = 'trusted'
+  else {
+    chunk.quorum = openAttempts(chunk).length + 1
+    if (chunk.audit === 'trusted') chunk.audit = 'any'
+  }
+  requeue(turn, job, chunk)
+}
+
+/** Sets warm results aside. Their workers are paid, unless a coalition could have staged the evidence against them. */
+export function withdrawWarmResults(turn: Turn, job: Job, chunk: Chunk, attempts: readonly RevealedAttempt[]): void {
+  const { leftoverState } = job.record
+  for (const attempt of attempts) withdraw(turn, { job, chunk, attempt }, leftoverState?.isProved !== false)
+  chunk.runsCold = true
+  if (chunk.state === 'VERIFIED') return
+  if (leftoverState === undefined) {
+    if (attempts.some(({ worker }) => worker === turn.state.self)) chunk.audit = 'trusted'
+    else chunk.quorum = Math.max(chunk.quorum, openAttempts(chunk).length + 1)
+  } else {
+    chunk.disputed &&= resultsDiffer(chunk)
+    if (openAttempts(chunk).length === 0) {
+      chunk.quorum = firstQuorum(job)
+      delete chunk.audit
+    }
+  }
+  requeue(turn, job, chunk)
+}
+
+function withdraw(turn: Turn, found: AttemptContext<RevealedAttempt>, isPaid: boolean): void {
+  const { job, attempt } = found
+  if (attempt.worker !== turn.state.self) earnLeases(job, attempt.worker, LEASES_PER_RESULT)
+  if (attempt.worker === turn.state.self || !isPaid) return endAttempt(turn, found, 'RECALLED', WITHDRAWN)
+  payAndRevoke(turn, found, WITHDRAWN)
+  notifyAccepted(turn, found)
+  const batch = job.live.batches.get(attempt.commitment?.batch?.id ?? '')
+  if (batch !== undefined) batch.dirty = true
+}
+
+/** The job goes on with one process for each chunk, and computes its warm results again. */
+export function goCold(turn: Turn, job: Job, shownBy: Chunk, isProved: boolean): void {
+  const { record } = job
+  if (record.leftoverState !== undefined) return
+  record.leftoverState = { chunk: shownBy.index, isProved }
+  turn.saveJob(job)
+  turn.warn('warm results depend on earlier chunks, so the job goes on cold', { job: record.id, chunk: shownBy.index })
+}
+
+/** Withdraws the unpaid warm results of a job that has gone cold. Call it when no chunk is being decided. */
+export function withdrawUnpaidWarmResults(turn: Turn, job: Job): readonly Chunk[] {
+  if (job.record.leftoverState === undefined || job.live.hasNoWarmResults === true) return []
+  job.live.hasNoWarmResults = true
+  const chunks = chunksAt(job, [...job.active, ...job.unpaid]).filter(chunk => revealedAttempts(chunk).some(isWarmRun))
+  for (const chunk of chunks) {
+    const accepted = attemptsIn(chunk, 'VERIFIED')
+    if (accepted.length > 0 && !restsOnWarmRun(accepted)) continue
+    if (accepted.length > 0) undoDecision(turn, job, chunk)
+    // also the cold ones, which may no longer have their lists of files
+    for (const attempt of accepted) withdraw(turn, { job, chunk, attempt }, true)
+    withdrawWarmResults(turn, job, chunk, attemptsIn(chunk, 'REVEALED').filter(isWarmRun))
+  }
+  doubtPaidResults(turn, job, WARM_RESULTS)
+  return chunks
+}
+
+/**
+ * Notes a wrong result that leftover state could explain. Its worker runs cold from now on, and so has that excuse
+ * only once. From an own machine, or more hosts than can collude, it shows that the app is at fault.
+ */
+export function noteBlamedState(turn: Turn, { job, chunk, attempt }: AttemptContext): void {
+  tallyOf(job, attempt.worker).runsCold = true
+  const hosts = (job.live.hostsBlamingState ??= new Set())
+  hosts.add(hostOf(attempt))
+  if (attempt.own === true || exceedsCoalition(turn.state, job, chunk, hosts.size)) goCold(turn, job, chunk, true)
+}
