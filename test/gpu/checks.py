@@ -18,7 +18,7 @@ STACKS = ("product", "loader", "compile", "nccl")
 
 
 def doctor(machine: Machine) -> str:
-    [worker] = json.loads(machine.nightshift("node", "list", "--output", "json"))
+    [worker] = machine.listed("node")
     assert worker["gpus"], machine.nightshift("doctor")
     return f"the worker offers {', '.join(worker['gpus'])}"
 
@@ -90,7 +90,7 @@ def seconds_to_return(machine: Machine, args: list[object], ends: bool) -> float
             with machine.started("node", "pause"):
                 return seconds_until(lambda: not is_holding() and machine.used_gpu_mib() < before + 100, 30)
         finally:
-            for listed in json.loads(machine.nightshift("job", "list", "--output", "json")):
+            for listed in machine.listed("job"):
                 if "endedAt" not in listed:
                     machine.nightshift("job", "abort", listed["id"])
             machine.nightshift("node", "resume")

@@ -46,11 +46,14 @@ class Machine:
     def nightshift(self, *args: object, stdin: str = "") -> str:
         return self.run(*NIGHTSHIFT, *args, stdin=stdin)
 
+    def listed(self, kind: str) -> list[dict[str, Any]]:
+        return json.loads(self.nightshift(kind, "list", "--output", "json"))[f"{kind}s"]
+
     @contextlib.contextmanager
-    def started(self, *args: object) -> Iterator[subprocess.Popen[str]]:
+    def started(self, *args: object) -> Iterator[subprocess.Popen[bytes]]:
         """Runs a command of Nightshift in the background."""
         words = [*NIGHTSHIFT, *map(str, args)]
-        with subprocess.Popen(words, cwd=self.project, stdout=subprocess.PIPE, text=True) as process:
+        with (self.home / "background.log").open("w") as log, subprocess.Popen(words, cwd=self.project, stdout=log, stderr=log) as process:
             try:
                 yield process
             finally:

@@ -87,7 +87,7 @@ describe('the GPU pool', () => {
     })
     first?.release()
     await delay(300)
-    expect(order).toEqual([])
+    expect([order, one.isWantedBack]).toEqual([[], true])
     second?.release()
     await Promise.all(later)
     expect(order).toHaveLength(2)

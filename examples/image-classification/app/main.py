@@ -15,9 +15,24 @@ SIDE = 224
 # The colour normalization used in training.
 MEAN, SPREAD = np.array([0.485, 0.456, 0.406], np.float32), np.array([0.229, 0.224, 0.225], np.float32)
 top = json.loads(os.environ["APP_PARAMS"]).get("top", 1)
-options = onnxruntime.SessionOptions()
-options.intra_op_num_threads = 1
-session = onnxruntime.InferenceSession("/model/model.onnx", options, providers=["CPUExecutionProvider"])
+
+
+def open_model() -> onnxruntime.InferenceSession:
+    """Uses the GPU that the task was given, if any."""
+    options = onnxruntime.SessionOptions()
+    options.intra_op_num_threads = 1
+    if "CUDA_VISIBLE_DEVICES" not in os.environ:
+        return onnxruntime.InferenceSession("/model/model.onnx", options, providers=["CPUExecutionProvider"])
+    onnxruntime.preload_dlls()
+    # Only newer cards have TF32, whose scores would differ from those of the others in the printed digits.
+    cuda = "CUDAExecutionProvider", {"use_tf32": 0}
+    opened = onnxruntime.InferenceSession("/model/model.onnx", options, providers=[cuda])
+    if cuda[0] not in opened.get_providers():
+        raise RuntimeError("CUDA has not started; it needs NVIDIA's driver 580 or newer")
+    return opened
+
+
+session = open_model()
 with open("/model/labels.txt", encoding="utf-8") as file:
     labels = file.read().splitlines()
 

@@ -64,7 +64,7 @@ def calibrate(model: Model, requests: list[Request], own: Answers) -> None:
         return found
 
     reader = gguf.GGUFReader(MODEL_FILE)
-    honest = report("honest: same build", own)
+    honest = report("honest: this app", own)
     honest += report("honest: flash attention", answers_of(Model(flash_attention=True), requests))
     honest += report("honest: weights as floats", answers_with_weights(reader, Format.F16, requests))
     cheap = report("cheat: 5-bit weights", answers_with_weights(reader, Format.Q5_1, requests))

@@ -56,6 +56,7 @@ export function define(group: Command, run: Run): void {
   if (isApp)
     create
       .option('--like <example>', 'start from an example; see "nightshift example list"')
+      .option('--gpu', 'with --like: take the variant of the example that runs on a GPU')
       .option('--requirements <file>', 'Python requirements to build into a container image')
   else {
     addCommand(group, 'install', 'install optional dependencies of the built-in engines')
@@ -122,6 +123,7 @@ const CHANGES: readonly (readonly [verb: string, description: string, change: ob
 
 interface NewCommand extends CommandOptions {
   readonly like?: string
+  readonly gpu?: boolean
   readonly requirements?: string
   readonly type?: 'partitioner' | 'assembler'
   readonly platform: Platform
@@ -132,6 +134,10 @@ async function createBlock(noun: Noun, dir: string, command: NewCommand): Promis
     await createLike(command.like, dir, command)
     return
   }
+  if (command.gpu === true)
+    throw new NightshiftError('NS_E_USAGE', '--gpu chooses a variant of an example', {
+      remedy: 'add --like EXAMPLE, or set "gpu" under "device_requirements" in the new manifest.json'
+    })
   const kind = noun === 'app' ? 'app' : (command.type ?? (await promptChoice('Type of engine?', ENGINE_TYPES)))
   if (kind === undefined)
     throw new NightshiftError('NS_E_USAGE', 'the kind of engine is missing', {
@@ -168,7 +174,7 @@ async function install(part: EnginePart, command: CommandOptions): Promise<void>
 
 async function createLike(name: string, dir: string, command: NewCommand): Promise<void> {
   const { copyExample, findExample } = await import('../../sdk/examples/catalog.ts')
-  const dropped = await copyExample(TERMINAL, await findExample(name), dir, new AbortController().signal)
+  const dropped = await copyExample(TERMINAL, await findExample(name, command), dir, new AbortController().signal)
   await recordApproval(dir)
   const { block } = await readBlock(dir)
   printResult(

@@ -32,6 +32,7 @@ export function define(example: Command, run: Run): void {
   withCoordinator(addCommand(example, 'run <name>', 'install dependencies, run the example and check its result'))
     .option('--input <dir|file>', 'use your own input; skips the result check')
     .option('--out <dir>', 'output directory; default: example-NAME')
+    .option('--gpu', 'run on an NVIDIA GPU: image-classification, text-generation')
     .addOption(overwriteOption())
     .addHelpText(
       'after',
@@ -61,11 +62,12 @@ async function list(command: CommandOptions): Promise<void> {
 interface RunCommand extends OutCommand {
   readonly input?: string
   readonly overwrite?: boolean
+  readonly gpu?: boolean
 }
 
 /** Exits with 0 only if the result passes its checks, or the run succeeded on user input. */
 async function runExample(name: string, command: RunCommand): Promise<number> {
-  const example = await findExample(name)
+  const example = await findExample(name, command)
   if (example.cases !== undefined && example.chosen === undefined) return await runCases(example, command)
   const startedAt = Date.now()
   const out = command.out ?? (await claimDirectory(`example-${name.replace('/', '-')}`))
@@ -91,7 +93,9 @@ async function runExample(name: string, command: RunCommand): Promise<number> {
         `${name} failed these checks: ${wrong.map(({ what }) => what).join('; ')}`
       )
     )
-  if (example.chosen === undefined) say(`make an app of your own from it: nightshift app new my-${name} --like ${name}`)
+  const gpu = example.usesGpu === true ? ' --gpu' : ''
+  if (example.chosen === undefined)
+    say(`make an app of your own from it: nightshift app new my-${name} --like ${name}${gpu}`)
   else say(`the same with your app and data: nightshift job run --app APP --input DATA${enginesOf(example.chosen)}`)
   return EXIT.done
 }

@@ -179,7 +179,8 @@ export class CommandRunner {
       memoryMiB,
       slots,
       gpus: spec.gpus ?? 0,
-      isUnrepeatable: spec.inPlace === true && this.#task.checkpointer === undefined,
+      isUnrepeatable: () =>
+        this.#task.permits?.hasActedOutside === true || (spec.inPlace === true && spec.checkpoint === undefined),
       share: { job: jobId, priority: spec.priority ?? 0 },
       isOwners: true,
       hasTurn: slot instanceof PersistentSlot && slot.hasGpuTurn

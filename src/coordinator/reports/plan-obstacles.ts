@@ -1,3 +1,4 @@
+import { announcedGpus, gpuCountOf } from '../../model/gpu.ts'
 import type { OfferView } from '../../model/machine.ts'
 import { OWNER_CODES, type Reason, type ReasonCode } from '../../model/reasons.ts'
 import { counted } from '../../model/labels.ts'
@@ -41,6 +42,22 @@ export function explainPlacementFailure(
       REMEDIES[reason.code] ??
       'connect other workers: "nightshift invite" prints an invitation for them'
   }
+}
+
+const MAX_GPU_CAUSES = 5
+
+/** Why workers that have a GPU cannot run a job that needs one, the most frequent causes first. */
+export function unusedGpus({ needs }: Job, evaluated: readonly EvaluatedWorker[]): readonly string[] | undefined {
+  if (gpuCountOf(announcedGpus(needs)) === 0) return undefined
+  const causes = evaluated.flatMap(({ worker: { offer }, why }) => {
+    const hasGpu = offer !== undefined && (offer.gpus.length > 0 || offer.whyNoGpus !== undefined)
+    const cause = why.find(({ code }) => code === 'GPU_MISSING') ?? why[0]
+    return hasGpu && cause !== undefined ? cause.text : []
+  })
+  return [...countsOf(causes)]
+    .sort(([, a], [, b]) => b - a)
+    .slice(0, MAX_GPU_CAUSES)
+    .map(([text, count]) => `${counted(count, 'worker')}: ${text}`)
 }
 
 function describeObstacle(

@@ -28,7 +28,7 @@ import { Turn } from '../turn.ts'
 import { slotsOf } from '../workers.ts'
 import { votersAmong } from '../verification/collusion/votes.ts'
 import { toHundredths, scoreView, type ScoreView } from './explain.ts'
-import { type PlacementFailure, explainPlacementFailure } from './plan-obstacles.ts'
+import { type PlacementFailure, explainPlacementFailure, unusedGpus } from './plan-obstacles.ts'
 import { type PlannedTime, plannedTime } from './time-left.ts'
 import type { ReuseView } from '../../model/reuse.ts'
 import type { SharedAddress } from '../../model/shared-address.ts'
@@ -93,6 +93,8 @@ export interface JobPlan {
   /** workers connected, and those that match */
   readonly workers: { readonly connected: number; readonly matching: number; readonly slots: number }
   readonly sharedAddress?: SharedAddress | undefined
+  /** for a job that needs a GPU: why workers that have one would not run it */
+  readonly unusedGpus?: readonly string[] | undefined
   readonly browserTabs: TabSupport
   /** runs per accepted chunk, including verification */
   readonly executions: Band<number>
@@ -168,6 +170,7 @@ export function planOf(state: CoordinatorState, job: Job, chunks: ChunkCount, no
     chunk: { medianMs: workMs(job), p90Ms: p90Ms(job), source, earlierJobs: job.earlier?.jobs ?? 0 },
     workers: { connected: connected.length, matching: matching.length, slots },
     sharedAddress: sharedAddressAmong(able),
+    unusedGpus: unusedGpus(job, evaluated),
     browserTabs: tabSupportOf(state, job, now),
     executions,
     checking: hasChoice ? [costWith(undefined), costWith(stated ?? BASE_CONFIDENCE)] : undefined,

@@ -65,14 +65,18 @@ export class GpuPool {
     return this.#devices.filter(device => isGpuVisible(device, env))
   }
 
-  /** Tells the warm processes of apps to give their devices up: to the owner, or to a command. */
+  /** Tells the warm processes of apps to give their devices up: to the owner, a command or another node. */
   get isWantedBack(): boolean {
-    return !this.isLent() || [...this.#waiters].some(({ env }) => env !== undefined)
+    return this.#isWantedOutside || [...this.#waiters].some(({ env }) => env !== undefined)
   }
 
   /** Whether the owner, or a task of this or another node, waits for a device. */
   get isContended(): boolean {
-    return !this.isLent() || this.#waiters.size > 0 || this.#locks.claimedByOthers().has(WAITING)
+    return this.#waiters.size > 0 || this.#isWantedOutside
+  }
+
+  get #isWantedOutside(): boolean {
+    return !this.isLent() || this.#locks.claimedByOthers().has(WAITING)
   }
 
   /** Updates the device list. Existing leases stay valid. */

@@ -76,10 +76,14 @@ export interface Example extends Static<typeof ExampleSchema> {
   /** as shipped, without the files that come from packages */
   readonly dir: string
   readonly chosen?: ExampleCase
+  /** the files in its `GPU_VARIANT` replace those of the same name */
+  readonly usesGpu?: true
 }
 
+const GPU_VARIANT = 'gpu'
+
 /** Entries that belong to the example and not to its app. */
-const EXAMPLE_ONLY_ENTRIES = new Set(['example.json', 'prepare.mjs', 'check.mjs', 'expected', 'input'])
+const EXAMPLE_ONLY_ENTRIES = ['example.json', 'prepare.mjs', 'check.mjs', 'expected', 'input']
 
 export async function allExamples(): Promise<readonly Example[]> {
   const examples: Example[] = []
@@ -92,9 +96,29 @@ export async function allExamples(): Promise<readonly Example[]> {
 
 /**
  * @param name EXAMPLE or EXAMPLE/CASE
- * @throws NS_E_USAGE if it does not exist
+ * @throws NS_E_USAGE if it does not exist, or cannot use a GPU as asked
  */
-export async function findExample(name: string): Promise<Example> {
+export async function findExample(name: string, { gpu = false }: { readonly gpu?: boolean } = {}): Promise<Example> {
+  const example = await findNamed(name)
+  if (!gpu) return example
+  if (hasGpuVariant(example)) return { ...example, usesGpu: true }
+  const able = (await allExamples()).filter(hasGpuVariant).map(known => known.name)
+  throw new NightshiftError('NS_E_USAGE', `the example ${name} does not use a GPU`, {
+    remedy: `leave out --gpu, or choose one of ${able.join(', ')}`
+  })
+}
+
+function hasGpuVariant({ dir }: Example): boolean {
+  return existsSync(join(dir, GPU_VARIANT))
+}
+
+/** Copies the variant of an example that was chosen, without the top-level entries in `leftOut`. */
+async function copyVariant({ dir, usesGpu }: Example, to: string, leftOut: readonly string[] = []): Promise<void> {
+  await cp(dir, to, { recursive: true, filter: path => ![GPU_VARIANT, ...leftOut].includes(relative(dir, path)) })
+  if (usesGpu === true) await cp(join(dir, GPU_VARIANT), to, { recursive: true })
+}
+
+async function findNamed(name: string): Promise<Example> {
   const [, exampleDir, wanted] = /^([\w-]+)(?:\/([\w-]+))?$/.exec(name) ?? []
   const example = exampleDir === undefined ? undefined : await readExample(exampleDir)
   if (example !== undefined && wanted === undefined) return example
@@ -119,13 +143,13 @@ async function readExample(name: string): Promise<Example | undefined> {
 }
 
 /** Returns where the prepared example lives, and whether `prepareExample` has created it. */
-async function preparedDir({ name, dir, files }: Example): Promise<{ place: string; isThere: boolean }> {
+async function preparedDir({ name, dir, files, usesGpu }: Example): Promise<{ place: string; isThere: boolean }> {
   const prepare = await readFile(join(dir, 'prepare.mjs'), 'utf8').catch(() => undefined)
-  if (files.length === 0 && prepare === undefined) return { place: dir, isThere: true }
+  if (files.length === 0 && prepare === undefined && usesGpu !== true) return { place: dir, isThere: true }
   const own = await Promise.all(
     (await filesBelow(dir)).map(async file => [file.slice(dir.length), await readFile(file, 'base64')])
   )
-  const place = join(cacheDirectory(), 'examples', `${name}-${keyOf(own, files)}`)
+  const place = join(cacheDirectory(), 'examples', `${name}${usesGpu ? '-gpu' : ''}-${keyOf(own, files)}`)
   return { place, isThere: existsSync(place) }
 }
 
@@ -187,7 +211,7 @@ async function populateDir(frontend: Frontend, example: Example, place: string, 
   const work = await createScratchDirectory(join(cacheDirectory(), 'examples', 'unfinished'))
   const exampleDir = join(work, name)
   try {
-    await cp(dir, exampleDir, { recursive: true })
+    await copyVariant(example, exampleDir)
     await new ImageBuilder({ cacheDir: cacheDirectory(), signal, report: steps.report }).placeFiles(files, exampleDir)
     // Import the original, not the copy, so that it resolves the program's packages.
     const script = join(dir, 'prepare.mjs')
@@ -227,7 +251,7 @@ export async function copyExample(
   const work = await createScratchDirectory(join(cacheDirectory(), 'examples', 'unfinished'))
   const exampleDir = join(work, basename(resolve(to)))
   try {
-    await cp(dir, exampleDir, { recursive: true, filter: path => !EXAMPLE_ONLY_ENTRIES.has(relative(dir, path)) })
+    await copyVariant(example, exampleDir, EXAMPLE_ONLY_ENTRIES)
     const missing = files.filter(file => file.to.startsWith('app/'))
     if (missing.length > 0)
       await new ImageBuilder({ cacheDir: cacheDirectory(), signal, report: frontend.say }).placeFiles(

@@ -11,8 +11,8 @@ export interface TaskNeeds {
   readonly cores?: number | undefined
   /** a fraction for a share of one; default 0 */
   readonly gpus?: number
-  /** it cannot start again, so it keeps its GPUs while it is suspended */
-  readonly isUnrepeatable?: boolean
+  /** whether it would fail rather than start again, and so keeps its GPUs while it is suspended */
+  readonly isUnrepeatable?: () => boolean
   readonly share?: JobShare
   /** see `Contender` */
   readonly hasTurn?: boolean

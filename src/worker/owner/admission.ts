@@ -395,7 +395,7 @@ export class Admission {
 
   #owesGpus({ needs, stage }: Entry): boolean {
     if (this.lendsGpus || needs === undefined || stage === 'queued') return false
-    return usesGpu(needs) && needs.isUnrepeatable !== true
+    return usesGpu(needs) && needs.isUnrepeatable?.() !== true
   }
 
   #setSuspended(entry: Entry, isSuspended: boolean): void {

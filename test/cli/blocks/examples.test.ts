@@ -2,6 +2,10 @@ import { lchown, readdir, readFile, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it, vi } from 'vitest'
 import { readBlock } from '../../../src/data/blocks/block-directory.ts'
+import type { Block } from '../../../src/model/block.ts'
+import { withCheckerRequirements } from '../../../src/model/checker-config.ts'
+import { gpuRequestOf } from '../../../src/model/device-requirements.ts'
+import { gpuCountOf } from '../../../src/model/gpu.ts'
 import { claimDirectory } from '../../../src/sdk/examples/run.ts'
 import { allExamples, copyExample, findExample, prepareExample } from '../../../src/sdk/examples/catalog.ts'
 import { checkResult } from '../../../src/sdk/examples/check.ts'
@@ -23,6 +27,25 @@ describe('the examples', () => {
       expect(await readFile(join(dir, 'README.md'), 'utf8')).toContain(`nightshift example run ${name}`)
       if (block.manifest.platform === 'docker') expect(await readRecipe(dir)).toBeDefined()
     }
+  })
+
+  it.each(['image-classification', 'text-generation'])('ask for a share of a GPU only with --gpu: %s', async name => {
+    const copy = async (gpu: boolean) => {
+      const to = join(await folder(), 'mine')
+      await copyExample(TERMINAL, await findExample(name, { gpu }), to, signal)
+      expect(await readdir(to)).not.toContain('gpu')
+      const { block } = await readBlock(to, 'app')
+      const gpusOf = ({ manifest }: Block): number => gpuCountOf(gpuRequestOf(manifest))
+      const hasCuda = (await readFile(join(to, 'requirements.txt'), 'utf8')).includes('nvidia-cublas')
+      return { app: gpusOf(block), checker: block.manifest.checker && gpusOf(withCheckerRequirements(block)), hasCuda }
+    }
+    const [plain, withGpu] = [await copy(false), await copy(true)]
+    expect(plain).toMatchObject({ app: 0, hasCuda: false })
+    expect([withGpu.app > 0 && withGpu.app < 1, withGpu.checker ?? 0, withGpu.hasCuda]).toEqual([true, 0, true])
+  })
+
+  it('refuse --gpu if they have no use for one', async () => {
+    await expect(findExample('logs', { gpu: true })).rejects.toMatchObject({ code: 'NS_E_USAGE' })
   })
 
   it('detect a wrong result', async () => {

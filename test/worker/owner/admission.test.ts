@@ -135,7 +135,11 @@ describe('Admission', () => {
 
   it('ends GPU tasks at a pause, except those that cannot start again', () => {
     const admission = new Admission(4, ALL)
-    const needs = [{ gpus: 0.5, mayPause: true }, { gpus: 0.5, kind: 'command', isUnrepeatable: true }, {}] as const
+    const needs = [
+      { gpus: 0.5, mayPause: true },
+      { gpus: 0.5, kind: 'command', isUnrepeatable: () => true },
+      {}
+    ] as const
     const passes = needs.map(more => admission.enter({ ...wasm(1), ...more }))
     admission.set({ ...ALL, suspended: true, reason: reason('OWNER_PAUSED', 'paused') })
     expect(passes.map(({ why }) => why()?.code)).toEqual(['OWNER_PAUSED', undefined, undefined])
