@@ -109,7 +109,7 @@ open(os.environ['TASK_RESULTS_DIR'] + '/score.json', 'w').write(str([0.5 + low_b
 `
   const manifest = { device_requirements: { gpu: 0.5 } }
   const app = await pushPython(network.api, 'app', score, { ...IN_CONTAINER, manifest })
-  expect(await run(app, 2, { tolerance: 1e-4 })).toMatchObject({
+  expect(await run(app, 2, { tolerance: 1e-4, replicas: 2 })).toMatchObject({
     state: 'COMPLETED',
     gpus: 0.5,
     executions: 4,
