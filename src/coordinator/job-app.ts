@@ -94,6 +94,7 @@ export function adoptApp(turn: Turn, job: Job, spec: JobSpec, task: BlobRef | un
   if (record.nondeterministic !== undefined && record.decided > 0)
     record.nondeterministic = { ...record.nondeterministic, isReplaced: true }
   else delete record.nondeterministic
+  delete record.contradicted
   delete job.ran
 }
 

@@ -322,6 +322,8 @@ export interface JobRecord {
   blindRule?: { readonly glob: string; readonly example: readonly number[]; readonly chunks: number }
   largestAccepted?: AcceptedDifference | undefined
   unverifiedParts?: readonly string[]
+  /** own machines that a reference run has contradicted; their results count as distrusted until the rules change */
+  contradicted?: readonly string[]
   /** notices about the latest workers that it struck */
   struck?: readonly { readonly worker: string; readonly text: string }[]
   /** workers that were dismissed when their results were reused */

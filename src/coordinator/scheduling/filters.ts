@@ -6,7 +6,7 @@ import { reason, type Reason } from '../../model/reasons.ts'
 import { trustObstacle } from '../verification/admission.ts'
 import { comparesByClass } from '../verification/comparability.ts'
 import { circuitOf, circuitReopensAt, isBanned } from '../../verification/worker-reputation.ts'
-import { accuserIn, DISTRUSTED, isDistrusted, reputationOf } from '../verification/trust.ts'
+import { accuserIn, distrustOf, reputationOf } from '../verification/trust.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import { maxVouchedMs, p90Ms, paceOf } from './estimates.ts'
@@ -88,7 +88,7 @@ export const goodStanding: WorkerFilter = ({ state, job, worker, now }) => {
 }
 
 export const notExcluded: WorkerFilter = ({ state, job, worker, now }) =>
-  rejectIf(isDistrusted(job, worker.peer) ? DISTRUSTED : exclusionFrom(state, job, worker.peer, now))
+  rejectIf(distrustOf(job, worker.peer) ?? exclusionFrom(state, job, worker.peer, now))
 
 export const hostAppAllowed: WorkerFilter = ({ state, job, worker }) => {
   if (job.needs.platform === 'host' && !workerPolicy(state, worker.peer).runsHostApps)

@@ -14,6 +14,7 @@ export function comparisonChanged(turn: Turn, job: Job): void {
   // its own two runs may now be equal; what was accepted meanwhile stays unverified
   if (record.verified === 0) delete record.nondeterministic
   record.nondeterministic &&= { ...record.nondeterministic, isReplaced: true }
+  delete record.contradicted
   delete record.differenceKinds
   delete record.unmatchedChecks
   live.remainders.clear()

@@ -5,6 +5,7 @@ import type { Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { jobEnded } from '../../model/states.ts'
+import { distrustOf } from './trust.ts'
 import { determinismOf } from '../../model/job-comparison.ts'
 
 // Bans and exclusions, as the scheduler, the operator and the worker see them. An exclusion is no penalty: it keeps a
@@ -32,7 +33,8 @@ export function findExclusion(state: CoordinatorState, job: Job, worker: string,
 export function allWorkersDiffer(state: CoordinatorState, job: Job): boolean {
   let hasWorkers = false
   for (const { peer, connected } of state.workers.values()) {
-    if (connected && exclusionFrom(state, job, peer, job.record.startedAt)?.code !== 'RESULTS_DIFFER') return false
+    const why = connected ? (distrustOf(job, peer) ?? exclusionFrom(state, job, peer, job.record.startedAt)) : undefined
+    if (connected && why?.code !== 'RESULTS_DIFFER') return false
     hasWorkers ||= connected
   }
   return hasWorkers

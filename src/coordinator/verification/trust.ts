@@ -15,7 +15,7 @@ import { type Attempt, countedValue } from '../attempt.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 import { isGuest } from './comparability.ts'
-import { reason } from '../../model/reasons.ts'
+import { type Reason, reason } from '../../model/reasons.ts'
 
 export function reputationOf(state: CoordinatorState, worker: string): WorkerReputation {
   return state.reputations.get(worker) ?? newWorkerReputation(worker)
@@ -44,11 +44,17 @@ export function isStruck(state: CoordinatorState, { record }: Job, worker: strin
   return worker !== state.self && isStruckFor(reputationOf(state, worker), now, record.user)
 }
 
-export const DISTRUSTED = reason('DISTRUSTED', "the job's owner does not want its results")
+const DISTRUSTED = reason('DISTRUSTED', "the job's owner does not want its results")
+const CONTRADICTED = reason('RESULTS_DIFFER', "one of its results differs from the coordinator's reference run")
 
-/** True if the job's owner has named the worker with `--distrust`. */
-export function isDistrusted({ record }: Job, worker: string): boolean {
-  return record.spec.config.distrust?.includes(worker) === true
+/** Why none of the worker's results count in this job: `--distrust` names it, or it is a wrong own machine. */
+export function distrustOf({ record }: Job, worker: string): Reason | undefined {
+  if (record.spec.config.distrust?.includes(worker) === true) return DISTRUSTED
+  return record.contradicted?.includes(worker) === true ? CONTRADICTED : undefined
+}
+
+export function isDistrusted(job: Job, worker: string): boolean {
+  return distrustOf(job, worker) !== undefined
 }
 
 /**

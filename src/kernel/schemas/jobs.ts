@@ -163,6 +163,7 @@ const job = object({
     object({ file: text, place: text, expected: text, actual: text, size: number, psnr: optional(number) })
   ),
   unverifiedParts: optional(list(text)),
+  contradicted: optional(list(text)),
   struck: optional(list(object({ worker: text, text }))),
   reusedFromDismissed: optional(list(text)),
   excluded: optional(list(object({ worker: text, terms: text, text }))),

@@ -76,6 +76,18 @@ describe('own workers', () => {
     expect(record.checks.ownDiffered).toBeGreaterThan(0)
   })
 
+  it.each([[[]], [['desktop']]])('have all their results computed again if one is wrong, beside %j', others => {
+    const net = new SimulatedNetwork(1, { unchecked: true })
+    net.addWorker('laptop', { taskMs: 100, slots: 1, lies: true })
+    for (const name of others) net.addWorker(name, { taskMs: 400, slots: 1 })
+    for (const peer of ['laptop', ...others]) net.onCoordinator({ kind: 'own-machine', peer, isOwn: true })
+    const record = simulatedJob(ID, ADAPTIVE, 0n)
+    net.submit(record, 400)
+    net.run(3_600_000)
+    expect(record).toMatchObject({ state: 'COMPLETED', strikes: 0, contradicted: ['laptop'] })
+    expect(net.wrong(ID)).toEqual([])
+  })
+
   it('respect the parallelism limit', () => {
     const net = network(['laptop', 'desktop', 'server'])
     net.submit(simulatedJob(ID, { ...ADAPTIVE, parallel: 2 }), 40)

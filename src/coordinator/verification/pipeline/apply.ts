@@ -43,6 +43,10 @@ import { demoteWorker, giveUpChunk, rejectByChecker, rejectWrongResult } from '.
 import { isAuthoritative } from '../attempt-policy.ts'
 import { dropCheckpoint } from '../../checkpoints.ts'
 import { compareContentExactly, ignoreStderr } from '../comparison.ts'
+import { distrustOwnMachine } from '../distrust.ts'
+import { isDistrusted } from '../trust.ts'
+import { isOwnMachineWrong } from './blame.ts'
+import { doubtPaidResults } from './paid-results.ts'
 import { countCoverage } from './coverage.ts'
 import { noteCheckedFiles } from './unchecked.ts'
 import { creditWorker } from './passes.ts'
@@ -115,7 +119,7 @@ function applyPlan(turn: Turn, job: Job, chunk: Chunk, plan: Plan): boolean {
       return true
     case 'reject':
       for (const attempt of plan.attempts) rejectByChecker(turn, { job, chunk, attempt })
-      blameState(turn, job, chunk, plan.attempts.filter(isWarmRun))
+      for (const attempt of plan.attempts.filter(isWarmRun)) noteBlamedState(turn, { job, chunk, attempt })
       return true
     case 'accept':
       acceptValue(turn, job, chunk, plan)
@@ -148,15 +152,11 @@ function endRepeat(turn: Turn, job: Job, chunk: Chunk, { repeat, differs }: Plan
   if (differs && !isErratic) goCold(turn, job, chunk, true)
 }
 
-function blameState(turn: Turn, job: Job, chunk: Chunk, rejected: readonly RevealedAttempt[]): void {
-  for (const attempt of rejected) noteBlamedState(turn, { job, chunk, attempt })
-}
-
 /** Accepts a value. Its files are fetched before any payment is owed. */
 function acceptValue(turn: Turn, job: Job, chunk: Chunk, plan: PlanOf<'accept'>): void {
   noteComparison(turn, job, plan)
   for (const { attempt, fault } of plan.wrong) rejectWrongResult(turn, { job, chunk, attempt }, plan.value, fault)
-  blameState(turn, job, chunk, blamingState(plan))
+  noteWrongResults(turn, job, chunk, plan.wrong, plan.value)
   chunk.value = plan.value
   chunk.risk = plan.risk
   setChunkState(job, chunk, 'VERIFIED')
@@ -166,8 +166,16 @@ function acceptValue(turn: Turn, job: Job, chunk: Chunk, plan: PlanOf<'accept'>)
   fetchResult(turn, job, chunk)
 }
 
-function blamingState({ wrong }: PlanOf<'accept' | 'accept-late'>): readonly RevealedAttempt[] {
-  return wrong.filter(({ fault }) => fault === 'leftover-state').map(({ attempt }) => attempt)
+/** What rejected results mean for the job's other chunks. */
+function noteWrongResults(turn: Turn, job: Job, chunk: Chunk, wrong: PlanOf<'accept'>['wrong'], value: string): void {
+  for (const { attempt, fault } of wrong) {
+    if (fault === 'leftover-state') noteBlamedState(turn, { job, chunk, attempt })
+    else if (
+      (fault === 'own-machine' || fault === 'app') &&
+      isOwnMachineWrong(turn.state, { job, chunk, attempt }, value)
+    )
+      distrustOwnMachine(turn, job, attempt.worker)
+  }
 }
 
 function noteComparison(turn: Turn, { record }: Job, { comparisons, disagreements }: PlanOf<'accept'>): void {
@@ -287,13 +295,14 @@ function finalizeChunk(turn: Turn, job: Job, chunk: Chunk): void {
   turn.saveChunk(job, chunk)
   awaitLateResults(turn, job, chunk)
   queuePayment(turn, job, chunk)
+  // its files were on their way when its worker was distrusted
+  for (const { worker } of winners) if (isDistrusted(job, worker)) doubtPaidResults(turn, job, worker)
 }
 
-function acceptLateResults(turn: Turn, job: Job, chunk: Chunk, plan: PlanOf<'accept-late'>): void {
-  const { risk, wrong } = plan
-  blameState(turn, job, chunk, blamingState(plan))
+function acceptLateResults(turn: Turn, job: Job, chunk: Chunk, { risk, wrong }: PlanOf<'accept-late'>): void {
   const isFinal = chunk.storedAt !== undefined
   for (const { attempt, fault } of wrong) rejectWrongResult(turn, { job, chunk, attempt }, chunk.value ?? '', fault)
+  noteWrongResults(turn, job, chunk, wrong, chunk.value ?? '')
   for (const attempt of attemptsIn(chunk, 'REVEALED')) {
     const found = { job, chunk, attempt }
     verify(found, false)

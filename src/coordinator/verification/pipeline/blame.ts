@@ -1,14 +1,14 @@
 import { mostCredible } from '../../../verification/credibility.ts'
 import { countedValue, type RevealedAttempt, revealedAttempts } from '../../attempt.ts'
-import type { Chunk, Job } from '../../job-state.ts'
+import type { AttemptContext, Chunk, Job } from '../../job-state.ts'
 import { type CoordinatorState, RECONNECT_GRACE_MS } from '../../state.ts'
 import { isAuthoritative } from '../attempt-policy.ts'
 import { isSignificant, outvotes, weighVotes } from '../collusion/votes.ts'
 import { provedNondeterministic } from '../comparability.ts'
 import { isAdaptive } from '../policy.ts'
 import { hasOwnChecker, verdictAbout } from './checker-verdicts.ts'
-import { type Excuse, excuseFor } from './honest-differences.ts'
-import { mayStemFromState } from './repeat-runs.ts'
+import { type Excuse, excuseFor, isNearMiss } from './honest-differences.ts'
+import { mayStemFromState, referenceResult } from './repeat-runs.ts'
 
 /** Who is to blame for a result that differs from the accepted one. */
 export type Blame = 'worker' | 'own-machine' | 'app' | 'nondeterminism' | 'result-checker' | 'none' | 'unclear' | Excuse
@@ -32,6 +32,16 @@ export function faultOf(
   if (isAppsFault) return 'app'
   if (attempt.own === true) return 'own-machine'
   return isCertain(state, job, chunk, accepted, now) ? 'worker' : 'unclear'
+}
+
+/** True if a reference run contradicts an own machine that decides chunks alone, by more than rounding or metadata. */
+export function isOwnMachineWrong(
+  state: CoordinatorState,
+  { job, chunk, attempt }: AttemptContext<RevealedAttempt>,
+  accepted: string
+): boolean {
+  if (attempt.own !== true || !isAuthoritative(attempt) || referenceResult(state, chunk) === undefined) return false
+  return !isNearMiss(verdictAbout(job, chunk, attempt, accepted))
 }
 
 /** Credibility required for a strike, regardless of the job's confidence. */

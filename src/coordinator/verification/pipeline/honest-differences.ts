@@ -1,3 +1,4 @@
+import type { Verdict } from '../../../model/block.ts'
 import { hasKilledCommand, runsCommands } from '../../../model/command-results.ts'
 import { determinismOf } from '../../../model/job-comparison.ts'
 import { countedValue, hostOf, type RevealedAttempt, revealedAttempts } from '../../attempt.ts'
@@ -49,10 +50,14 @@ function excuseByMachine(
   const isAlike = hasLikeWitness(state, found, supporters)
   if (!isAlike && determinismOf(job.record.spec) === 'class') return 'numeric-class'
   const verdict = verdictAbout(job, chunk, attempt, accepted)
-  if (verdict === 'near' || verdict === 'yes' || verdict === 'stderr') return 'near-miss'
+  if (isNearMiss(verdict)) return 'near-miss'
   if (!isAlike) return 'numeric-class'
   if (verdict === 'uncertain') return demandsEqualContent(job) ? undefined : 'not-understood'
   return verdict === 'no' || !hasComparator(state) ? undefined : 'unclear'
+}
+
+export function isNearMiss(verdict: Verdict | undefined): boolean {
+  return verdict === 'near' || verdict === 'yes' || verdict === 'stderr'
 }
 
 /** A result of `map` reports the exit status of each command, so a crash is part of it. */

@@ -34,6 +34,7 @@ export function verificationWarnings(state: CoordinatorState, job: Job, now: num
   return [
     ...determinismWarnings(record),
     leftoverStateWarning(record),
+    contradictedWarning(state, record),
     record.ignoresMetadata === true ? IGNORES_METADATA : undefined,
     ...uncheckedWarnings(record),
     differenceAdvice(record),
@@ -43,6 +44,12 @@ export function verificationWarnings(state: CoordinatorState, job: Job, now: num
     earlierExclusions(state, job, now),
     reusedFromDismissed(state, record)
   ].filter(it => it !== undefined)
+}
+
+function contradictedWarning(state: CoordinatorState, { contradicted }: JobRecord): string | undefined {
+  if (contradicted === undefined) return undefined
+  const names = contradicted.map(worker => machineNameOf(state, worker)).join(', ')
+  return `the results of ${names} are therefore computed again elsewhere, until the job's comparison rules change`
 }
 
 function leftoverStateWarning({ leftoverState, spec }: JobRecord): string | undefined {
