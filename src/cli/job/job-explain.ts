@@ -65,6 +65,7 @@ function planLines(plan: JobPlan, uploadMs: number): string[] {
   ]
   if (plan.sharedAddress !== undefined)
     lines.push(`  hosts       ${sharedAddressText(plan.sharedAddress)}; ${sharedAddressRemedy(plan.sharedAddress)}`)
+  lines.push(...(plan.unusedGpus ?? []).map(text => `  GPU unused  ${text}`))
   lines.push(`  browsers    ${tabSupportText(plan.browserTabs)}`)
   if (plan.checker !== undefined) lines.push(`  checks      ${plan.checker}`)
   if (workers.matching > 0 || plan.placed)
