@@ -8,6 +8,7 @@ import type { Clock, Random, Store } from '../model/services.ts'
 import { COUPONS, EXCHANGE_RATE } from './tables.ts'
 import type { Coupon, ExchangeRate } from './records.ts'
 
+const CODE_CHARS = 20
 const ID_CHARS = 8
 /** excludes look-alike characters */
 const ALPHABET = 'ABCDEFGHJKLMNPQRSTUVWXYZ23456789'
@@ -27,22 +28,37 @@ export class Coupons {
     this.#ledger = ledger
   }
 
-  /** Creates a coupon. Its code cannot be retrieved later. */
-  async create(amount: string, expiresAt?: number): Promise<{ readonly code: string; readonly coupon: Coupon }> {
+  /**
+   * Creates a coupon. Its code cannot be retrieved later.
+   * @param seed the code's random bytes; a coupon that exists already is returned as it is
+   */
+  async create(
+    amount: string,
+    expiresAt?: number,
+    seed = this.#random.bytes(CODE_CHARS)
+  ): Promise<{ readonly code: string; readonly coupon: Coupon }> {
+    const letters = [...seed.subarray(0, CODE_CHARS)].map(byte => ALPHABET[byte % ALPHABET.length] ?? '').join('')
+    const coupon = await this.#mutex(async () => await this.#create(letters, amount, expiresAt))
+    return { code: letters.replace(/(.{4})(?!$)/g, '$1-'), coupon }
+  }
+
+  async #create(letters: string, amount: string, expiresAt: number | undefined): Promise<Coupon> {
     const units = parseByc(amount)
     if (units <= 0n) throw new NightshiftError('NS_E_USAGE', 'the coupon amount must be positive')
+    const [id, hash] = [letters.slice(0, ID_CHARS), hashOf(letters)]
+    const known = await COUPONS.get(this.#store, id)
+    if (known?.hash === hash) return known
     if ((await this.list()).length >= LIMITS.coupons)
       throw new NightshiftError('NS_E_TOO_LARGE', `there are ${LIMITS.coupons} coupons, and more are not allowed`)
-    const letters = [...this.#random.bytes(20)].map(byte => ALPHABET[byte % ALPHABET.length] ?? '').join('')
     const coupon: Coupon = {
-      id: letters.slice(0, ID_CHARS),
-      hash: hashOf(letters),
+      id,
+      hash,
       amount: formatByc(units),
       createdAt: this.#clock.now(),
       ...(expiresAt === undefined ? {} : { expiresAt })
     }
     await this.#save(coupon)
-    return { code: letters.replace(/(.{4})(?!$)/g, '$1-'), coupon }
+    return coupon
   }
 
   async list(): Promise<readonly Coupon[]> {

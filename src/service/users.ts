@@ -24,6 +24,12 @@ interface UserRegistryContext {
   readonly random: Random
 }
 
+interface KeyOptions extends Pick<ApiKey, 'scope'> {
+  /** the key's random bytes; a key that exists already is returned as it is */
+  readonly seed?: Uint8Array | undefined
+  readonly key?: string
+}
+
 /** Users, API keys and access tokens. Cached in memory; changes are written to disk first. */
 export class UserRegistry {
   readonly #context: UserRegistryContext
@@ -32,6 +38,7 @@ export class UserRegistry {
   readonly #keyIds = new Map<string, string>()
   readonly #revokedTokens = new Map<string, number>()
   readonly #mutex = createSemaphore(1)
+  readonly #keyMutex = createSemaphore(1)
   /** users whose last login is being written */
   readonly #signingIn = new Set<string>()
 
@@ -122,8 +129,18 @@ export class UserRegistry {
     name: string,
     requestedExpiry = Infinity,
     by = '',
-    { scope, key = this.#newKey() }: Pick<ApiKey, 'scope'> & { readonly key?: string } = {}
+    { scope, seed, key = this.#newKey(seed) }: KeyOptions = {}
   ): Promise<{ key: string; record: ApiKey }> {
+    return await this.#keyMutex(async () => {
+      const hash = scope === undefined ? hashOf(key) : metricsHashOf(key)
+      const known = this.#keys.get(this.#keyIds.get(hash) ?? '')
+      const wanted = { name, userId, hash, ...(scope === undefined ? {} : { scope }) }
+      return { key, record: known ?? (await this.#addKey(wanted, requestedExpiry, by)) }
+    })
+  }
+
+  async #addKey(wanted: Omit<ApiKey, 'id' | 'issuedAt'>, requestedExpiry: number, by: string): Promise<ApiKey> {
+    const { userId } = wanted
     this.user(userId)
     const expiresAt = Math.min(requestedExpiry, this.#keys.get(by)?.expiresAt ?? Infinity)
     const own = this.keysOf(userId)
@@ -133,9 +150,7 @@ export class UserRegistry {
       throw new NightshiftError('NS_E_TOO_LARGE', `${userId} has ${LIMITS.apiKeys} keys, and more are not allowed`)
     const record: ApiKey = {
       id: randomUUID(),
-      name,
-      userId,
-      ...(scope === undefined ? { hash: hashOf(key) } : { hash: metricsHashOf(key), scope }),
+      ...wanted,
       issuedAt: this.#context.clock.now(),
       ...(expiresAt === Infinity ? {} : { expiresAt })
     }
@@ -145,11 +160,11 @@ export class UserRegistry {
       this.#keyIds.delete(hash)
     }
     this.#remember(record)
-    return { key, record }
+    return record
   }
 
-  #newKey(): string {
-    return KEY_PREFIX + Buffer.from(this.#context.random.bytes(32)).toString('base64url')
+  #newKey(bytes = this.#context.random.bytes(32)): string {
+    return KEY_PREFIX + Buffer.from(bytes).toString('base64url')
   }
 
   /**

@@ -6,6 +6,7 @@ import type { ApiKey, User, Secret } from '../../service/records.ts'
 import { SECRET_TYPES } from '../../service/secrets.ts'
 import type { Service } from '../../service/service.ts'
 import { about, ById, DONE, done, forAdmins, GenericResponse, type Routes, Time, timeOf } from './common-schemas.ts'
+import { IdempotencyHeaders, seedOf } from '../idempotency.ts'
 import { credentialOf } from '../server.ts'
 import { pick } from '../../util/pick.ts'
 
@@ -99,7 +100,7 @@ const publishedKey = (key: ApiKey): KeyView => ({
   fingerprint: key.hash.slice(0, 16)
 })
 
-function tokenRoutes(server: Routes, { people }: Service): void {
+function tokenRoutes(server: Routes, { people, key: serviceKey }: Service): void {
   const Body = Type.Object({ apiKey: Type.String({ minLength: 1, maxLength: 256 }) })
   server.post(
     '/access_token',
@@ -152,10 +153,13 @@ function tokenRoutes(server: Routes, { people }: Service): void {
   server.post(
     '/api_key',
     about('Create an API key. It is shown only here', {
+      headers: IdempotencyHeaders,
       body: NewKey,
       response: Type.Object({ apiKey: Type.String(), id: Type.String(), key: KeySchema })
     }),
-    async ({ user, keyId, body: { name, expiresIn, scope, userId = user.id } }) => {
+    async request => {
+      const { user, keyId } = request
+      const { name, expiresIn, scope, userId = user.id } = request.body
       if (userId !== user.id && user.role !== 'admin')
         throw new NightshiftError('NS_E_FORBIDDEN', 'only administrators may make keys for others')
       // The owner's apps are more privileged than an administrator's.
@@ -164,7 +168,8 @@ function tokenRoutes(server: Routes, { people }: Service): void {
           remedy: 'make one for yourself, or for another user'
         })
       const expiresAt = expiresIn === undefined ? undefined : Date.now() + expiresIn * 1000
-      const { key, record } = await people.createKey(userId, name, expiresAt, keyId, { scope })
+      const seed = seedOf(serviceKey, request)
+      const { key, record } = await people.createKey(userId, name, expiresAt, keyId, { scope, seed })
       return { apiKey: key, id: record.id, key: publishedKey(record) }
     }
   )

@@ -4,6 +4,7 @@ import { BYC_PATTERN } from '../../model/bytechip.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Coupon } from '../../service/records.ts'
 import type { Service } from '../../service/service.ts'
+import { IdempotencyHeaders, seedOf } from '../idempotency.ts'
 import {
   about,
   DONE,
@@ -170,7 +171,7 @@ const Code = Type.Optional(Type.String({ minLength: 1, maxLength: 100 }))
 const Redeem = Type.Object({ couponCode: Code, coupon: Code, code: Code })
 const Redeemed = Type.Object({ ...GenericResponse.properties, amount: Type.Number({ description: 'ByteChips' }) })
 
-function couponRoutes(server: Routes, { coupons }: Service): void {
+function couponRoutes(server: Routes, { coupons, key }: Service): void {
   server.post(
     '/redeem_coupon',
     about('Redeem a coupon', { body: Redeem, response: Redeemed, config: { rateLimit: { max: 30 } } }),
@@ -182,12 +183,14 @@ function couponRoutes(server: Routes, { coupons }: Service): void {
   server.post(
     '/coupons',
     forAdmins('Create a coupon. Its code is shown only here', {
+      headers: IdempotencyHeaders,
       body: NewCoupon,
       response: Type.Object({ code: Type.String(), coupon: CouponSchema })
     }),
-    async ({ body: { amount, expiresIn } }) => {
+    async request => {
+      const { amount, expiresIn } = request.body
       const expiresAt = expiresIn === undefined ? undefined : Date.now() + expiresIn * 1000
-      const { code, coupon } = await coupons.create(amount, expiresAt)
+      const { code, coupon } = await coupons.create(amount, expiresAt, seedOf(key, request))
       return { code, coupon: publishedCoupon(coupon) }
     }
   )
