@@ -1,7 +1,7 @@
 import { resolve } from 'node:path'
 import { type Command, Option } from 'commander'
 import { stopBackgroundNode, stopNodeAt, waitForAll } from '../cluster/node-process.ts'
-import { localMachineRole } from '../cluster/machine-role.ts'
+import { localMachineRole, runsWithoutWorker } from '../cluster/machine-role.ts'
 import { leaveCluster } from '../cluster/own-machine.ts'
 import { readLending } from '../node/lending.ts'
 import { coordinatorOnOtherHost, wrongHost } from '../node/other-hosts.ts'
@@ -52,7 +52,7 @@ async function down(command: DownCommand): Promise<void> {
   if (manager !== undefined) await removeService(manager, 'worker')
   if (command.leave === true) await leaveCluster()
   const lending = await readLending(dataDirectory('worker')).catch(() => undefined)
-  const resumeWith = lending === undefined || (await localMachineRole()) !== undefined ? 'up' : 'lend'
+  const resumeWith = await resumingCommand(stopped.includes('coordinator'), lending !== undefined)
   printResult(
     command.output,
     { stopped, left },
@@ -66,4 +66,11 @@ async function down(command: DownCommand): Promise<void> {
           '"nightshift join CODE" joins one, "nightshift up" starts one here'
       : `  "nightshift ${resumeWith}" resumes where it stopped`
   )
+}
+
+/** Without `up` or `join`, a coordinator was started by `invite`, and a worker by `lend`. */
+async function resumingCommand(hadCoordinator: boolean, isLending: boolean): Promise<string> {
+  if ((await localMachineRole()) !== undefined || (await runsWithoutWorker())) return 'up'
+  if (hadCoordinator) return 'invite'
+  return isLending ? 'lend' : 'up'
 }

@@ -1,3 +1,7 @@
+import { existsSync } from 'node:fs'
+import { homedir } from 'node:os'
+import { delimiter, dirname, join } from 'node:path'
+import { BUNDLE_COMMAND } from '../../model/bundle.ts'
 import type { Command } from 'commander'
 import { applyLending, findBorrower, isOutdated, requireFreeWorker, runningWorkerStatus } from '../../cluster/lender.ts'
 import { localWorkerStatus } from '../../cluster/own-machine.ts'
@@ -81,6 +85,7 @@ async function lend(given: string | undefined, command: LendCommand): Promise<vo
       '  its service runs an earlier release from elsewhere; "nightshift service install worker" changes that',
     status.reason !== undefined && `  right now: ${reasonText(status.reason)}`,
     '',
+    pathHint(),
     '  nightshift status                  what runs, your limits and your earnings',
     '  nightshift open --worker           the same, in your browser',
     '  nightshift config list             your limits; "nightshift node pause 2h" pauses',
@@ -90,6 +95,13 @@ async function lend(given: string | undefined, command: LendCommand): Promise<vo
     '  nightshift service install worker  go on after a reboot',
     '  nightshift down                    stop; "nightshift lend" starts again'
   )
+}
+
+/** A bundle's command is on the PATH only from the next login, if its directory is new. */
+function pathHint(): string | false {
+  const isOnPath = (process.env['PATH'] ?? '').split(delimiter).some(dir => existsSync(join(dir, 'nightshift')))
+  if (isOnPath || !existsSync(join(homedir(), BUNDLE_COMMAND))) return false
+  return `  export PATH="$HOME/${dirname(BUNDLE_COMMAND)}:$PATH"    first, so that your shell finds the commands below`
 }
 
 async function announceStart(isRenamed: boolean): Promise<void> {
