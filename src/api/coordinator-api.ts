@@ -13,6 +13,7 @@ import type { Logger } from '../util/logger.ts'
 import { PACKAGE_ROOT } from '../util/program-files.ts'
 import { apiDocsRoutes, baseDocsRoutes, OPENAPI_DOCUMENT } from './openapi.ts'
 import { coordinatorMetrics, sendMetrics } from './metrics.ts'
+import type { PageTickets } from './page-tickets.ts'
 import { isSignedUrlRoute, rateLimits } from './rate-limits.ts'
 import { accountRoutes } from './routes/accounts.ts'
 import { blockRoutes } from './routes/blocks.ts'
@@ -103,6 +104,7 @@ interface ApiOptions {
   readonly log: Logger
   readonly localToken: string
   readonly remote?: RemoteAccess
+  readonly tickets?: PageTickets
   /** serves only what the client of a command job calls, because each route takes a millisecond to register */
   readonly isForCommands?: boolean | undefined
 }
@@ -120,7 +122,7 @@ export function createCoordinatorApi(service: NodeService, options: ApiOptions):
   server.register(helmet, { contentSecurityPolicy: false, strictTransportSecurity: remote.tls !== undefined })
   server.register(rateLimit, rateLimits(service, localToken))
   if (options.isForCommands !== true) addPages(server)
-  const page = dashboardAccess(service)
+  const page = { ...dashboardAccess(service), tickets: options.tickets }
   const authorize = async (request: FastifyRequest): Promise<void> => {
     if (needsNoToken(request)) {
       // A signed URL authenticates like a token.
@@ -188,7 +190,7 @@ function addRoutes(server: FastifyInstance, service: NodeService, page: Dashboar
 
 /** Whether a request may store or run something. Signing in and out, and adding funds, do not count. */
 function usesResources({ method, routeOptions: { url = '' } }: FastifyRequest): boolean {
-  const isFree = /^\/v1\/(auth\/(signout|page_link|session)|wallet\/(redeem_coupon|transactions\/filter))$/.test(url)
+  const isFree = /^\/v1\/(auth\/(signout|page_link|session.*)|wallet\/(redeem_coupon|transactions\/filter))$/.test(url)
   return method !== 'GET' && method !== 'HEAD' && !isFree
 }
 

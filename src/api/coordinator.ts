@@ -4,6 +4,7 @@ import type { CoordinatorOptions } from '../node/coordinator-options.ts'
 import { listenOnStablePort } from '../node/listen-port.ts'
 import type { NodeService } from '../node/node-service.ts'
 import { coordinatorMetrics, type MetricsAddress, serveMetrics } from './metrics.ts'
+import { PageTickets } from './page-tickets.ts'
 import { PeerApi } from './peer-api.ts'
 import { listen, listenAtHost, newLocalToken, type RemoteAccess, type RunningServer } from './server.ts'
 import { createCoordinatorApi } from './coordinator-api.ts'
@@ -56,8 +57,15 @@ export async function serveCoordinator(options: ServedCoordinatorOptions): Promi
   try {
     if (options.metricsKey !== undefined) await node.service.people.registerMetricsKey(options.metricsKey)
     const token = newLocalToken()
-    const api = createCoordinatorApi(node.service, { log, localToken: token, isForCommands: options.isForCommands })
-    const listenAt = async (at: number): Promise<RunningServer> => await listen(api, { port: at, dataDir }, token)
+    const tickets = await PageTickets.open(dataDir)
+    const api = createCoordinatorApi(node.service, {
+      log,
+      localToken: token,
+      tickets,
+      isForCommands: options.isForCommands
+    })
+    const listenAt = async (at: number): Promise<RunningServer> =>
+      await listen(api, { port: at, dataDir, tickets }, token)
     const { listening: server, taken } =
       port === undefined ? await listenOnStablePort(dataDir, listenAt) : { listening: await listenAt(port) }
     closers.push(server.close)

@@ -12,6 +12,7 @@ import type { Logger } from '../util/logger.ts'
 import { describeErrors } from '../util/schema-errors.ts'
 import { ConnectionLimit } from './connection-limit.ts'
 import { writeEndpoint } from './endpoint.ts'
+import type { PageTickets } from './page-tickets.ts'
 import { timeSliceTlsReads } from './read-scheduler.ts'
 import { isBrowserNavigation, sendDashboard } from './routes/dashboard.ts'
 import { type DashboardAccess, sessionOf } from './routes/sessions.ts'
@@ -74,29 +75,36 @@ export const newLocalToken = (): string => randomBytes(32).toString('base64url')
 /** Listens on loopback, and writes the URL and the local token to the data directory. */
 export async function listen(
   server: FastifyInstance,
-  { port, dataDir }: { readonly port: number; readonly dataDir: string },
+  { port, dataDir, tickets }: { readonly port: number; readonly dataDir: string; readonly tickets?: PageTickets },
   token: string
 ): Promise<RunningServer> {
+  if (tickets !== undefined) tickets.stablePort = port
   const url = await server.listen({ host: '127.0.0.1', port })
-  const page = port === 0 ? undefined : await openDashboardPort(server)
+  const earlier = await Promise.all(
+    (tickets?.earlierPorts() ?? []).map(async at => await openDashboardPort(server, at).catch(() => undefined))
+  )
+  const page = port === 0 ? undefined : await openDashboardPort(server, 0)
   const removeEndpoint = await writeEndpoint(dataDir, { url, token, pageUrl: page?.url })
   return {
     url,
     close: async () => {
       await removeEndpoint()
-      page?.close()
+      for (const opened of [page, ...earlier]) opened?.close()
       await server.close()
     }
   }
 }
 
 /**
- * Opens an ephemeral port for the dashboard. An open tab keeps polling a stopped node's port. Another OS user could
- * listen there, keep the connection or poison the cache, and capture the next sign-in link for that port.
+ * Opens a port for the dashboard. Sign-in links always name a fresh one: an open tab keeps polling a stopped node's
+ * port, so another OS user could listen there, keep the connection or poison the cache, and capture the next link.
  */
-async function openDashboardPort({ server }: FastifyInstance): Promise<{ readonly url: string; close: () => void }> {
+async function openDashboardPort(
+  { server }: FastifyInstance,
+  at: number
+): Promise<{ readonly url: string; close: () => void }> {
   const port = createPort({ allowHalfOpen: true, noDelay: true }, socket => server.emit('connection', socket))
-  await once(port.unref().listen(0, '127.0.0.1'), 'listening')
+  await once(port.unref().listen(at, '127.0.0.1'), 'listening')
   return { url: `http://127.0.0.1:${(port.address() as AddressInfo).port}`, close: () => void port.close() }
 }
 

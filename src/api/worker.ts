@@ -9,6 +9,7 @@ import { Sessions } from '../service/sessions.ts'
 import type { Logger } from '../util/logger.ts'
 import { VERSION } from '../util/program-files.ts'
 import type { WorkerStatus } from '../worker/reports.ts'
+import { PageTickets } from './page-tickets.ts'
 import { createServer, listen, newLocalToken, requireLocalToken } from './server.ts'
 import { taggedRoutes } from './routes/common-schemas.ts'
 import { ownerRoutes } from './routes/owner.ts'
@@ -41,7 +42,9 @@ export async function serveWorker(options: ServedWorkerOptions): Promise<WorkerN
   const close = async () => await Promise.allSettled(closers.map(async it => await it()))
   try {
     const token = newLocalToken()
-    const api = await listen(createWorkerApi(node, options.log, token), { port: 0, dataDir: options.dataDir }, token)
+    const { dataDir, log } = options
+    const tickets = await PageTickets.open(dataDir)
+    const api = await listen(createWorkerApi(node, log, token, tickets), { port: 0, dataDir, tickets }, token)
     closers.push(api.close)
     if (options.metrics !== undefined)
       closers.push(await serveMetrics(options.metrics, workerMetrics(node), options.log))
@@ -54,10 +57,11 @@ export async function serveWorker(options: ServedWorkerOptions): Promise<WorkerN
 }
 
 /** A worker's HTTP API, not yet listening. Callers need the token. */
-export function createWorkerApi(node: WorkerNode, log: Logger, token: string): FastifyInstance {
+export function createWorkerApi(node: WorkerNode, log: Logger, token: string, tickets?: PageTickets): FastifyInstance {
   const server = createServer('worker', log)
   const page = {
     sessions: new Sessions({ clock: systemClock, random: systemRandom }),
+    tickets,
     nodeId: node.peerId,
     whoAsks: () => ({ userId: 'owner' }),
     isStillAuthorized: () => true

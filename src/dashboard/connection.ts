@@ -1,3 +1,5 @@
+import { hmac } from '@noble/hashes/hmac.js'
+import { sha256 } from '@noble/hashes/sha2.js'
 import { createParser } from 'eventsource-parser'
 
 const metaTag = document.querySelector<HTMLMetaElement>('meta[name="nightshift"]')
@@ -13,6 +15,43 @@ export const styleNonce = metaTag?.nonce ?? ''
  * every port of the host.
  */
 const PROOF = 'nightshift-proof'
+const SESSION = '/v1/auth/session'
+
+/**
+ * A resumed session's secret stays in its tab. While the node was down, another OS user may have served a page at this
+ * origin, and that page could read local storage.
+ */
+const proof = (): string => sessionStorage.getItem(PROOF) ?? localStorage.getItem(PROOF) ?? ''
+
+/** Resumes the session after a restart of the node. It is never stored or sent: see `PageTickets`. */
+let ticket: string | undefined
+let resuming: Promise<void> | undefined
+
+/** Asks for a ticket. Over TLS there is none, as the session itself survives. */
+export async function prepareForRestart(): Promise<void> {
+  ticket = (await requestApi<{ ticket?: string }>('POST', `${SESSION}/ticket`)).ticket
+}
+
+async function resumeSession(): Promise<void> {
+  const { nonce } = await requestApi<{ nonce?: string }>('POST', `${SESSION}/nonce`)
+  // The dashboard has no service worker, so one is another listener's, and would see the secret.
+  const workers = 'serviceWorker' in navigator ? navigator.serviceWorker : undefined
+  const isWatched =
+    workers !== undefined && ((await workers.getRegistrations()).length > 0 || workers.controller !== null)
+  if (nonce === undefined || ticket === undefined || isWatched) return
+  const encoder = new TextEncoder()
+  sessionStorage.setItem(PROOF, hmac(sha256, encoder.encode(ticket), encoder.encode(nonce)).toHex())
+}
+
+/** Also for a page that is left: the next one in this tab shares its session storage. */
+export function forgetTicket(): void {
+  ticket = undefined
+}
+
+function forgetSession(): void {
+  forgetTicket()
+  for (const storage of [sessionStorage, localStorage]) storage.removeItem(PROOF)
+}
 
 /** An error response from the node, or a failure to reach it. */
 export class ApiRequestError extends Error {
@@ -34,15 +73,31 @@ export const isNodeUnreachable = (error: unknown): boolean => hasCode(error, 'NS
 export const isNotFoundError = (error: unknown): boolean =>
   hasCode(error, 'NS_E_JOB_UNKNOWN') || hasCode(error, 'NS_E_USAGE')
 
+/** Sends a request, and once more if the node has restarted and the session can be resumed. */
 async function send(method: string, path: string, init: RequestInit = {}): Promise<Response> {
+  const used = proof()
+  try {
+    return await sendOnce(method, path, init)
+  } catch (error) {
+    const isSigningIn = method === 'POST' && [SESSION, `${SESSION}/nonce`].includes(path)
+    if (!isSignedOut(error) || ticket === undefined || isSigningIn) throw error
+  }
+  if (proof() === used) await (resuming ??= resumeSession().finally(() => (resuming = undefined)))
+  return await sendOnce(method, path, init).catch((error: unknown) => {
+    if (isSignedOut(error)) forgetTicket()
+    throw error
+  })
+}
+
+async function sendOnce(method: string, path: string, init: RequestInit): Promise<Response> {
   const headers = new Headers(init.headers)
-  headers.set('x-nightshift-page', localStorage.getItem(PROOF) ?? '')
+  headers.set('x-nightshift-page', proof())
   const response = await fetch(path, { ...init, method, headers }).catch((error: unknown) => {
     if (init.signal?.aborted === true) throw error
     throw new ApiRequestError(
       `the ${role} is not responding`,
       'NS_E_NO_COORDINATOR',
-      'the dashboard reconnects automatically; after a restart, run "nightshift open"'
+      'the dashboard reconnects by itself once it runs again'
     )
   })
   if (response.ok) return response
@@ -136,7 +191,7 @@ export async function sendFile(file: File, onSent: (bytes: number) => void, sign
     const request = new XMLHttpRequest()
     request.open('PUT', '/v1/computing/content')
     request.setRequestHeader('content-type', 'application/octet-stream')
-    request.setRequestHeader('x-nightshift-page', localStorage.getItem(PROOF) ?? '')
+    request.setRequestHeader('x-nightshift-page', proof())
     request.upload.onprogress = ({ loaded }) => onSent(loaded)
     request.onload = () => {
       const response = JSON.parse(request.responseText) as SentFile & { error?: { code: string; message: string } }
@@ -165,13 +220,14 @@ export function saveBlob(blob: Blob, name: string): void {
 }
 
 export async function signIn(credential: { readonly link: string } | { readonly apiKey: string }): Promise<void> {
-  const { proof } = await requestApi<{ proof: string }>('POST', '/v1/auth/session', credential)
-  localStorage.setItem(PROOF, proof)
+  const session = await requestApi<{ proof: string }>('POST', SESSION, credential)
+  forgetSession()
+  localStorage.setItem(PROOF, session.proof)
 }
 
 export async function signOut(): Promise<void> {
-  await requestApi('DELETE', '/v1/auth/session')
-  localStorage.removeItem(PROOF)
+  await requestApi('DELETE', SESSION)
+  forgetSession()
 }
 
 const LINK = /^#link=([\w-]+)$/
@@ -189,7 +245,7 @@ export async function redeemSignInLink(): Promise<void> {
     if (!hasCode(error, 'NS_E_USAGE')) throw error
     if (!confirm(`${error.message}. Change to that user?`)) return
     // Signing out fails if the cookie is gone.
-    await signOut().catch(() => localStorage.removeItem(PROOF))
+    await signOut().catch(forgetSession)
     await signIn({ link })
   })
 }

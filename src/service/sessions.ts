@@ -102,6 +102,13 @@ export class Sessions {
     return { cookie, proof, endsAt: session.endsAt }
   }
 
+  /** Continues a session of an earlier run. It has no cookie: its one secret stays in the tab that resumed it. */
+  resume(earlier: Link, proof: string): Session {
+    const session: Session = { ...earlier, id: hashOf(proof), proof: hashOf(proof) }
+    this.#sessions.set(session.id, session)
+    return session
+  }
+
   /** The session of a browser that has both secrets. */
   find(cookie: string, proof: string): Session | undefined {
     const session = this.#sessions.get(hashOf(cookie))

@@ -4,6 +4,7 @@ import type { FastifyReply, FastifyRequest } from 'fastify'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Sessions } from '../../service/sessions.ts'
 import type { Session } from '../../service/records.ts'
+import type { PageTickets } from '../page-tickets.ts'
 import { about, DONE, GenericResponse, type Routes, Time, timeOf } from './common-schemas.ts'
 
 /** Carries the session's second secret, which only the dashboard's origin can read or send (CSRF protection). */
@@ -11,6 +12,8 @@ const PROOF_HEADER = 'x-nightshift-page'
 
 export interface DashboardAccess {
   readonly sessions: Sessions
+  /** only on the loopback listener, where the node itself holds the page's port */
+  readonly tickets?: PageTickets | undefined
   /** part of the cookie name, so that two nodes on one machine keep separate sessions */
   readonly nodeId: string
   /** the user who requests a sign-in link */
@@ -31,9 +34,11 @@ export function sessionOf(request: FastifyRequest, access: DashboardAccess): Ses
   const proof = request.headers[PROOF_HEADER]
   // Our cookie needs no decoding, and thousands of malformed ones would each cost an exception.
   const cookie = parseCookie(request.headers.cookie ?? '', { decode: text => text })[cookieName(access)]
-  if (typeof proof !== 'string' || cookie === undefined) return undefined
+  if (typeof proof !== 'string') return undefined
+  const resumed = access.tickets === undefined ? undefined : access.sessions.find(proof, proof)
+  if (resumed === undefined && cookie === undefined) return undefined
   requireSameOrigin(request)
-  return access.sessions.find(cookie, proof)
+  return resumed ?? access.sessions.find(cookie ?? '', proof)
 }
 
 /** Rejects cross-origin browser requests. */
@@ -85,9 +90,32 @@ export function dashboardSessionRoutes(server: Routes, access: DashboardAccess):
   )
   server.delete('/session', about('Sign this browser out', { response: GenericResponse }), async (request, reply) => {
     const session = sessionOf(request, access)
-    if (session !== undefined) await access.sessions.end(session)
-    setCookie(reply, access, '', 0)
+    if (session !== undefined) {
+      await access.tickets?.revoke(session)
+      await access.sessions.end(session)
+    }
+    // After a resumed session, the cookie may be that of a newer sign-in on another port.
+    if (session === undefined || session.id !== session.proof) setCookie(reply, access, '', 0)
     return await reply.send(DONE)
+  })
+  resumptionRoutes(server, access)
+}
+
+/** See `PageTickets`. */
+function resumptionRoutes(server: Routes, access: DashboardAccess): void {
+  const { tickets, sessions } = access
+  server.post('/session/ticket', { schema: { hide: true } }, async request => {
+    const session = sessionOf(request, access)
+    const port = request.socket.localPort
+    if (session === undefined || port === undefined) return {}
+    return { ticket: await tickets?.issue(session, port) }
+  })
+  const open = { schema: { hide: true }, config: { isPublic: true, rateLimit: { max: 60 } } }
+  server.post('/session/nonce', open, async (request, reply) => {
+    requireSameOrigin(request)
+    // Whatever held the port meanwhile may have filled this origin's cache.
+    void reply.header('clear-site-data', '"cache"')
+    return { nonce: tickets?.resume(request.socket.localPort ?? 0, sessions) }
   })
 }
 

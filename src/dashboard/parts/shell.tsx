@@ -16,7 +16,7 @@ import { Globe, type LucideIcon, LogOut, MoonStar, Sun } from 'lucide-react'
 import { type ReactNode, useEffect } from 'react'
 import { Link, useLocation } from 'wouter'
 import iconUrl from '../icon.svg'
-import { role, signOut } from '../connection.ts'
+import { forgetTicket, prepareForRestart, role, signOut } from '../connection.ts'
 import { refresh } from '../data.ts'
 import { AsCommands } from './command.tsx'
 import { ErrorBoundary, Notice, MutedText } from './states.tsx'
@@ -42,6 +42,7 @@ export function Shell({ menu, publicPage, who, line, children }: ShellProps) {
   const [isOpen, { toggle, close }] = useDisclosure()
   const [location] = useLocation()
   useEffect(close, [location])
+  useRestartTicket(line)
   const isHere = ({ href }: MenuEntry): boolean => (href === '/' ? location === '/' : location.startsWith(href))
   return (
     <AppShell
@@ -58,7 +59,7 @@ export function Shell({ menu, publicPage, who, line, children }: ShellProps) {
           <Burger opened={isOpen} onClick={toggle} size="sm" aria-label="Menu" />
         </Group>
       </AppShell.Header>
-      <AppShell.Navbar p="sm">
+      <AppShell.Navbar p="sm" className="menu" data-closed={!isOpen}>
         <Group visibleFrom="sm" px={10} pt={10} pb={22}>
           <Brand />
         </Group>
@@ -102,8 +103,7 @@ export function Shell({ menu, publicPage, who, line, children }: ShellProps) {
         <div className="page">
           {line === 'away' && (
             <Notice tone="waiting" title={`The ${role} is not responding`}>
-              This data may be stale. The dashboard reconnects automatically. If the node was restarted, open it again
-              with <code>nightshift open</code>.
+              This data may be stale. Keep this page open: it reconnects by itself, also after a restart.
             </Notice>
           )}
           <ErrorBoundary key={location}>{children}</ErrorBoundary>
@@ -111,6 +111,19 @@ export function Shell({ menu, publicPage, who, line, children }: ShellProps) {
       </AppShell.Main>
     </AppShell>
   )
+}
+
+/** Holds a ticket while the page is signed in and in use. */
+function useRestartTicket(line: ShellProps['line']): void {
+  useEffect(() => {
+    // Without a ticket, a restart only costs a sign-in.
+    const prepare = (): void => void prepareForRestart().catch(() => undefined)
+    if (line !== 'away') prepare()
+    const listening = new AbortController()
+    addEventListener('pagehide', forgetTicket, { signal: listening.signal })
+    addEventListener('pageshow', ({ persisted }) => persisted && prepare(), { signal: listening.signal })
+    return () => listening.abort()
+  }, [line])
 }
 
 export const Brand = () => (

@@ -1,5 +1,7 @@
+import { createHmac } from 'node:crypto'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { readEndpoint } from '../../../src/api/endpoint.ts'
+import { PageTickets } from '../../../src/api/page-tickets.ts'
 import { systemClock, systemRandom } from '../../../src/node/system-services.ts'
 import { Sessions } from '../../../src/service/sessions.ts'
 import { openPlainStore } from '../../support/plain-store.ts'
@@ -142,4 +144,31 @@ it('evicts sessions and sign-in links per user', async () => {
   }
   expect(sessions.find(ann.cookie, ann.proof)).toBeDefined()
   await sessions.openLink(code, false)
+})
+
+it('resumes only the sessions of earlier runs, on their own port, until they sign out', async () => {
+  const dir = await folder()
+  const newRun = async () => ({
+    sessions: new Sessions({ clock: systemClock, random: systemRandom }),
+    tickets: await PageTickets.open(dir)
+  })
+  const first = await newRun()
+  const { cookie, proof } = await first.sessions.begin({ userId: 'ann', keyId: 'k' }, false)
+  const ticket = await first.tickets.issue(first.sessions.find(cookie, proof) ?? expect.unreachable(), 40_001)
+  const resume = ({ tickets, sessions }: typeof first, port: number, nonce = tickets.resume(port, sessions)) => {
+    const secret = createHmac('sha256', ticket).update(nonce).digest('hex')
+    return sessions.find(secret, secret)
+  }
+  expect(resume(first, 40_001)).toBeUndefined()
+
+  const second = await newRun()
+  expect(second.tickets.earlierPorts()).toEqual([40_001])
+  expect(resume(second, 40_002)).toBeUndefined()
+  expect(resume(second, 40_001)).toMatchObject({ userId: 'ann', keyId: 'k' })
+
+  const third = await newRun()
+  const session = resume(third, 40_001) ?? expect.unreachable()
+  expect(resume(third, 40_001, second.tickets.resume(40_001, second.sessions))).toBeUndefined()
+  await third.tickets.revoke(session)
+  expect(resume(await newRun(), 40_001)).toBeUndefined()
 })

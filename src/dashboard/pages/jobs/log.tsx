@@ -3,7 +3,7 @@ import { Download } from 'lucide-react'
 import { useEffect, useRef, useState } from 'react'
 import { useInputState } from '@mantine/hooks'
 import type { LogLine } from '../../../coordinator/io/job-logs.ts'
-import { lines, saveBlob } from '../../connection.ts'
+import { ApiRequestError, isNodeUnreachable, lines, saveBlob } from '../../connection.ts'
 import type { ListedJob } from '../../data.ts'
 import { showError } from '../../parts/act.ts'
 import { FailureNotice, LogBox, MutedText } from '../../parts/states.tsx'
@@ -13,21 +13,34 @@ import { taskNoun } from './profile.ts'
 
 /** Only the newest lines are shown; the download is complete. */
 const MAX_LINES = 2000
+const RETRY_MS = 1500
 
 export function LogViewer({ job, chunk }: { job: ListedJob; chunk?: number }) {
   const [log, setLog] = useState<readonly LogLine[]>([])
   const [error, setError] = useState<unknown>()
+  const [attempt, setAttempt] = useState(0)
   const [wanted, setWanted] = useInputState('')
   const box = useRef<HTMLPreElement>(null)
   const follow = !hasEnded(job)
   useEffect(() => {
     const reading = new AbortController()
-    setLog([])
-    void readInto(setLog, logPath(job.id, chunk, follow), reading.signal).catch((caught: unknown) => {
-      if (!reading.signal.aborted) setError(caught)
-    })
-    return () => reading.abort()
-  }, [job.id, chunk, follow])
+    let retry: ReturnType<typeof setTimeout> | undefined
+    // A node that stops may end the stream without an error.
+    const readAgain = (): void => {
+      if (!reading.signal.aborted) retry = setTimeout(() => setAttempt(attempt + 1), RETRY_MS)
+    }
+    void readInto(setLog, logPath(job.id, chunk, follow), reading.signal).then(
+      () => follow && readAgain(),
+      (caught: unknown) => {
+        if (caught instanceof ApiRequestError && !isNodeUnreachable(caught)) setError(caught)
+        else readAgain()
+      }
+    )
+    return () => {
+      reading.abort()
+      clearTimeout(retry)
+    }
+  }, [job.id, chunk, follow, attempt])
   const shown = wanted === '' ? log : log.filter(({ text }) => text.toLowerCase().includes(wanted.toLowerCase()))
   useEffect(() => {
     // Follow new lines unless the user has scrolled up.
@@ -106,17 +119,14 @@ function logPath(id: string, chunk: number | undefined, follow: boolean): string
   return `/v1/computing/jobs/${id}/logs?${query.toString()}`
 }
 
-/** Appends lines in batches, since an app may print thousands per second. */
-async function readInto(
-  setLog: (change: (before: readonly LogLine[]) => readonly LogLine[]) => void,
-  path: string,
-  signal: AbortSignal
-): Promise<void> {
-  let fresh: LogLine[] = []
+/** Reads the log from its start, and shows it in batches, since an app may print thousands of lines per second. */
+async function readInto(setLog: (log: readonly LogLine[]) => void, path: string, signal: AbortSignal): Promise<void> {
+  let shown: readonly LogLine[] = []
+  const fresh: LogLine[] = []
   const show = (): void => {
-    const group = fresh
-    fresh = []
-    if (group.length > 0 && !signal.aborted) setLog(before => [...before, ...group].slice(-MAX_LINES))
+    if (fresh.length === 0 || signal.aborted) return
+    shown = [...shown, ...fresh.splice(0)].slice(-MAX_LINES)
+    setLog(shown)
   }
   const showing = setInterval(show, 150)
   try {
