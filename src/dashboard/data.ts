@@ -16,6 +16,8 @@ export interface CatalogItem {
   readonly type: 'app' | 'partitioner' | 'assembler'
   readonly description: string
   readonly status: string
+  /** of its content, in base64 */
+  readonly hash: string
   /** `builtin` for built-in engines, which also have `help` and `paramsSchema` */
   readonly platform: string
   readonly help?: string
@@ -25,6 +27,8 @@ export interface CatalogItem {
 /** The subset of JSON Schema that forms support. */
 export interface JsonSchema {
   readonly type?: string | readonly string[]
+  /** `amount`: ByteChips, as decimal text */
+  readonly format?: string
   readonly title?: string
   readonly description?: string
   readonly default?: unknown

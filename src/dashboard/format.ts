@@ -15,10 +15,11 @@ export function short(value: number): string {
   return new Intl.NumberFormat('en', { maximumSignificantDigits: Math.abs(value) >= 10 ? 3 : 2 }).format(value)
 }
 
-/** Money without its unit. Amounts below a thousandth are not shown exactly. */
+/** Money without its unit, with the digits that the command line prints. */
 export function chips(value: number | string): string {
   const amount = Number(value)
-  return amount > 0 && amount < 0.001 ? '< 0.001' : short(amount)
+  const digits = Math.abs(amount) < 1 ? { maximumSignificantDigits: 2 } : { maximumFractionDigits: 2 }
+  return amount.toLocaleString('en', digits)
 }
 
 export const byc = (value: number | string): string => `${chips(value)} BYC`
@@ -66,7 +67,7 @@ export function since(time: number | string | null | undefined, now = Date.now()
   return moment(at, now)
 }
 
-/** `21:04`, `yesterday 21:04`, `3 Dec 21:04`. */
+/** `21:04`, `yesterday 21:04`, `3 Dec 21:04`, and in another year `3 Dec 2028 21:04`. */
 export function moment(time: number | string | Date, now = Date.now()): string {
   const at = new Date(time)
   const clock = at.toLocaleTimeString('en-GB', { hour: '2-digit', minute: '2-digit' })
@@ -74,7 +75,8 @@ export function moment(time: number | string | Date, now = Date.now()): string {
   if (days === 0) return clock
   if (days === 1) return `yesterday ${clock}`
   if (days === -1) return `tomorrow ${clock}`
-  const date = at.toLocaleDateString('en-GB', { day: 'numeric', month: 'short' })
+  const year = at.getFullYear() === new Date(now).getFullYear() ? undefined : 'numeric'
+  const date = at.toLocaleDateString('en-GB', { day: 'numeric', month: 'short', year })
   return `${date} ${clock}`
 }
 
@@ -134,3 +136,6 @@ export function progressOf(run: JobView | null): number {
 
 /** An id prefix, long enough for display and for the CLI. */
 export const shortId = (id: string): string => id.slice(0, 10)
+
+/** GPUs, where a share of one is a fraction: 0.25, 1.5, 8. */
+export const gpuCount = (value: number): string => String(Number(value.toFixed(3)))

@@ -9,6 +9,7 @@ import './style.css'
 import './profile.css'
 import { isLink, role, styleNonce, redeemSignInLink } from './connection.ts'
 import { queryClient } from './data.ts'
+import { ignoreRepeatedClick } from './parts/act.ts'
 import { theme } from './theme.ts'
 
 // A style-injecting dependency reads the nonce from this global.
@@ -17,6 +18,8 @@ Object.assign(globalThis, { __webpack_nonce__: styleNonce })
 // Load only the pages for this node's role.
 const Pages =
   role === 'worker' ? (await import('./worker.tsx')).WorkerPages : (await import('./coordinator.tsx')).CoordinatorPages
+
+addEventListener('click', ignoreRepeatedClick, { capture: true })
 
 // A sign-in link opened in this tab changes only the fragment, which does not reload.
 addEventListener('hashchange', () => {

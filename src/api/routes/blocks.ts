@@ -292,7 +292,7 @@ async function* jsonWith(object: object, field: string, content: AsyncIterable<U
 }
 
 function publishedTemplate(stored: StoredTemplate): object {
-  const { cameWith: _, publicSince: __, createdAt, updatedAt, ...template } = stored
+  const { publicSince: _, createdAt, updatedAt, ...template } = stored
   return {
     dataSource: null,
     dataDestination: null,

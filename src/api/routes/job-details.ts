@@ -2,8 +2,11 @@ import { Readable } from 'node:stream'
 import { type Static, Type } from '@sinclair/typebox'
 import type { FastifyReply } from 'fastify'
 import { NightshiftError } from '../../model/errors.ts'
+import type { FileRef } from '../../model/files.ts'
 import type { User } from '../../service/records.ts'
 import type { Service } from '../../service/service.ts'
+import type { Order } from '../../service/stored-order.ts'
+import { pick } from '../../util/pick.ts'
 import { sendStreaming } from '../streaming-response.ts'
 import { streamJsonList } from '../json-list.ts'
 import { clientDisconnectSignal } from '../server.ts'
@@ -21,8 +24,16 @@ const TaskQuery = Type.Object({
 /** Interval at which a stream checks that its job still exists. */
 const REMOVAL_POLL_MS = 2000
 
+/** What a copy or a retry of a job needs, and its published form leaves out. */
+export interface JobOrigin extends Pick<Order, 'after' | 'inputFrom' | 'reuse'> {
+  /** the hash of the app that it runs; unset for a draft */
+  readonly appHash?: string
+  /** its uploaded input */
+  readonly files: readonly (FileRef & { readonly isStored: boolean })[]
+}
+
 /** Subresources of a started job: chunks, tasks, events, logs and receipt. */
-export function jobDetailRoutes(server: Routes, { jobList, pipelines }: Service): void {
+export function jobDetailRoutes(server: Routes, { jobList, pipelines, coordinator }: Service): void {
   const [readings, lists] = [new ReadQueues(8), new ReadQueues(4)]
   /** Resolves the full id of a started job that the user may see. */
   const startedJob = ({ user, params }: { readonly user: User; readonly params: Static<typeof ById> }): string => {
@@ -41,6 +52,15 @@ export function jobDetailRoutes(server: Routes, { jobList, pipelines }: Service)
     raw.once('close', () => clearInterval(timer))
   }
 
+  server.get('/jobs/:id/origin', { schema: { hide: true, params: ById } }, async ({ user, params }) => {
+    const { jobs, content } = coordinator
+    const { order } = jobList.get(user, params.id)
+    const files: JobOrigin['files'][number][] = []
+    for (const file of order.files ?? [])
+      files.push({ ...file, isStored: (await content.size(file.sha256)) !== undefined })
+    const app = jobs.has(order.id) ? { appHash: jobs.submitted(order.id).spec.app.hash } : {}
+    return { ...pick(order, ['after', 'inputFrom', 'reuse']), ...app, files } satisfies JobOrigin
+  })
   server.get('/jobs/:id/explain', about('Explain the state of a job', { params: ById }), async request => {
     const id = startedJob(request)
     const chain = pipelines.chain(request.user, id)

@@ -3,15 +3,16 @@ import { KeyRound, Lock } from 'lucide-react'
 import { useState } from 'react'
 import { useInputState } from '@mantine/hooks'
 import type { KeyView, SecretView } from '../../api/routes/accounts.ts'
-import { apiUrl } from '../connection.ts'
+import { apiUrl, requestApi } from '../connection.ts'
 import { useApiQuery, useMe } from '../data.ts'
-import { act } from '../parts/act.ts'
+import { act, showError } from '../parts/act.ts'
 import { Command, quotedForPasting } from '../parts/command.tsx'
 import { DialogButton, DialogForm } from '../parts/dialog.tsx'
 import { type Column, DataTable } from '../parts/data-table.tsx'
 import { PageHead, Panel } from '../parts/shell.tsx'
 import { QueryView, Empty, Notice, MutedText } from '../parts/states.tsx'
 import { moment, since } from '../format.ts'
+import { NameField } from '../parts/name-field.tsx'
 import { Form } from '../parts/form.tsx'
 
 /** The user's API keys and storage secrets. */
@@ -65,7 +66,9 @@ export function KeyList({ userId }: { userId: string }) {
   const make = async (): Promise<void> => {
     const key = { name, userId, expiresIn: days === '0' ? undefined : Number(days) * 86_400 }
     const response = await act<{ apiKey: string }>('POST', '/v1/auth/api_key', `The key ${name} was created`, key)
-    setMade(response?.apiKey)
+    // After a lost answer the form stays filled, so that another press repeats the same request.
+    if (response === undefined) return
+    setMade(response.apiKey)
     setName('')
   }
   return (
@@ -154,7 +157,7 @@ function Secrets() {
       title="Secrets"
       aside={
         <DialogButton label="Add a secret" size="xs" variant="default">
-          {close => <NewSecret stored={secrets.data?.secrets ?? []} onDone={close} />}
+          {close => <NewSecret onDone={close} />}
         </DialogButton>
       }
     >
@@ -175,7 +178,7 @@ function Secrets() {
                 { title: 'Type', show: ({ secretType }) => secretType },
                 actionColumn<SecretView>(
                   'Delete',
-                  ({ id }) => id,
+                  ({ id }) => `the secret ${id}`,
                   ({ id, secretType }) => act('DELETE', `/v1/auth/secrets/${secretType}/${id}`, `${id} was deleted`)
                 )
               ]}
@@ -187,14 +190,17 @@ function Secrets() {
   )
 }
 
-function NewSecret({ stored, onDone }: { stored: readonly SecretView[]; onDone: () => void }) {
+function NewSecret({ onDone }: { onDone: () => void }) {
   const [id, setId] = useInputState('')
   const [secretType, setType] = useState<string | null>('s3')
   const [accessKey, setAccessKey] = useInputState('')
   const [secretKey, setSecretKey] = useInputState('')
   const [endpoint, setEndpoint] = useState('')
   const store = async (): Promise<void> => {
-    const isTaken = stored.some(other => other.id === id)
+    // The list on the page may be older than a secret that was stored from a shell.
+    const stored = await requestApi<{ secrets: readonly SecretView[] }>('GET', '/v1/auth/secrets').catch(showError)
+    if (stored === undefined) return
+    const isTaken = stored.secrets.some(other => other.id === id)
     if (isTaken && !confirm(`Replace the secret ${id}? Its old value cannot be recovered.`)) return
     const isOwnServer = secretType === 's3' && endpoint !== ''
     const secret = { id, secretType, accessKey, ...(isOwnServer ? { params: { endpoint } } : {}) }
@@ -202,7 +208,13 @@ function NewSecret({ stored, onDone }: { stored: readonly SecretView[]; onDone: 
   }
   return (
     <DialogForm verb="Store" isReady={id !== '' && secretKey !== ''} onSend={store}>
-      <TextInput label="Name" required value={id} onChange={setId} />
+      <NameField
+        label="Name"
+        pattern={/^[A-Za-z0-9][\w.-]{0,63}$/}
+        rule="Use up to 64 Latin letters, digits, dots and hyphens, such as my-bucket."
+        value={id}
+        onChange={setId}
+      />
       <Select label="Type" data={TYPES} value={secretType} onChange={setType} allowDeselect={false} />
       <TextInput label="Access key" value={accessKey} onChange={setAccessKey} />
       <PasswordInput label="Secret key" required autoComplete="off" value={secretKey} onChange={setSecretKey} />

@@ -14,7 +14,7 @@ import { State } from '../parts/job-state.tsx'
 import { type Column, DataTable, RowLink } from '../parts/data-table.tsx'
 import { Facts, NotFoundPage, PageHead, Panel, StatTile, TitledTable } from '../parts/shell.tsx'
 import { Empty, LoadingIndicator, Notice, QueryView, sentence } from '../parts/states.tsx'
-import { byc, count, countOf, memory, moment, PLATFORM_LABELS, since, type Tone } from '../format.ts'
+import { byc, count, countOf, gpuCount, memory, moment, PLATFORM_LABELS, since, type Tone } from '../format.ts'
 import { LoadPanels } from './machine-load.tsx'
 import { ALL_JOBS, describeRestriction } from '../../model/restriction.ts'
 import { versionText } from '../../model/versions.ts'
@@ -35,7 +35,14 @@ function MachineState({ machine }: { machine: MachineView }) {
   return <State tone={tone}>{word}</State>
 }
 
-const columnsFor = (isOwner: boolean): readonly Column<MachineView>[] => [
+const GPU_COLUMN: Column<MachineView> = {
+  title: 'GPUs in use',
+  show: ({ gpus, gpusInUse }) => (gpus.length === 0 ? '' : `${gpuCount(gpusInUse)} of ${gpus.length}`),
+  isNumber: true,
+  isExtra: true
+}
+
+const columnsFor = (isOwner: boolean, hasGpus: boolean): readonly Column<MachineView>[] => [
   { title: 'Machine', show: machine => <RowLink href={`/machines/${machine.peer}`}>{nameOf(machine)}</RowLink> },
   { title: 'State', show: machine => <MachineState machine={machine} />, width: 140 },
   {
@@ -54,6 +61,7 @@ const columnsFor = (isOwner: boolean): readonly Column<MachineView>[] => [
     isNumber: true,
     isExtra: true
   },
+  ...(hasGpus ? [GPU_COLUMN] : []),
   { title: 'Cores', show: ({ cores }) => (cores === 0 ? '' : count(cores)), isNumber: true, isExtra: true },
   {
     title: 'Memory',
@@ -61,8 +69,9 @@ const columnsFor = (isOwner: boolean): readonly Column<MachineView>[] => [
     isNumber: true,
     isExtra: true
   },
-  { title: 'Results', show: ({ accepted }) => count(accepted), isNumber: true, isExtra: true },
-  { title: 'Wrong', show: ({ strikes }) => (strikes === 0 ? '' : count(strikes)), isNumber: true, isExtra: true },
+  { title: 'Accepted', show: ({ accepted }) => count(accepted), isNumber: true, isExtra: true },
+  { title: 'Strikes', show: ({ strikes }) => (strikes === 0 ? '' : count(strikes)), isNumber: true, isExtra: true },
+  { title: 'Earned', show: ({ own, earned }) => (own ? '' : byc(earned)), isNumber: true, isExtra: true },
   { title: 'Last seen', show: ({ connected, since: at }) => (connected ? 'now' : since(at)), isNumber: true }
 ]
 
@@ -105,7 +114,10 @@ export function MachinesPage() {
             <DataTable
               label="Machines"
               rows={machines}
-              columns={columnsFor(isOwner)}
+              columns={columnsFor(
+                isOwner,
+                machines.some(({ gpus }) => gpus.length > 0)
+              )}
               idOf={({ peer }) => peer}
               href={({ peer }) => `/machines/${peer}`}
             />
@@ -129,7 +141,10 @@ function Actions({ machine }: { machine: MachineView }) {
       {(machine.strikes > 0 || machine.restrictions.length > 0) && (
         <Button
           variant="default"
-          onClick={() => void act('POST', `${path}/pardon`, `${name} has no strikes or bans now`)}
+          onClick={() => {
+            if (confirm(`Lift the strikes and bans of ${name}? This cannot be undone.`))
+              void act('POST', `${path}/pardon`, `${name} has no strikes or bans now`)
+          }}
         >
           Pardon
         </Button>
@@ -237,9 +252,16 @@ function MachineDetails({ machine, passes, incidents }: MachineRecord) {
             <StatTile name="Running" of={count(machine.slots)}>
               {count(machine.running)}
             </StatTile>
+            {machine.gpus.length > 0 && (
+              <StatTile name="GPUs in use" of={count(machine.gpus.length)}>
+                {gpuCount(machine.gpusInUse)}
+              </StatTile>
+            )}
             <StatTile name="Queued">{count(machine.queued)}</StatTile>
-            <StatTile name="Accepted results">{count(machine.accepted)}</StatTile>
-            <StatTile name="Wrong results">{count(machine.strikes)}</StatTile>
+            <StatTile name={incidents.length === 0 ? 'Accepted results' : 'Accepted since its last strike'}>
+              {count(machine.accepted)}
+            </StatTile>
+            <StatTile name="Strikes in force">{count(machine.strikes)}</StatTile>
             <StatTile name={machine.own ? 'Worked for you' : 'Earned'}>{byc(machine.earned)}</StatTile>
           </div>
         </Panel>
@@ -266,18 +288,19 @@ function MachineDetails({ machine, passes, incidents }: MachineRecord) {
           />
         </Panel>
         <TitledTable
-          title="Results by app"
+          title="Trust by app"
           label="Apps"
           rows={byName(passes)}
           idOf={([app]) => app}
           columns={[
             { title: 'App', show: ([app]) => app },
-            { title: 'Accepted results', isNumber: true, show: ([, times]) => count(times) }
+            { title: 'Results that count for it', isNumber: true, show: ([, times]) => count(times) }
           ]}
         />
 
         <TitledTable
-          title="Incidents"
+          title="Incidents, including those that no longer count"
+          label="Incidents"
           rows={incidents}
           idOf={incident => JSON.stringify(incident)}
           columns={[

@@ -13,7 +13,8 @@ import { QueryView, MutedText } from '../parts/states.tsx'
 import { byc, chips, since } from '../format.ts'
 import { NewKeyNotice, KeyList } from './keys.tsx'
 import { Form } from '../parts/form.tsx'
-import { decimalText } from '../number-text.ts'
+import { AMOUNT_RULES, decimalText } from '../number-text.ts'
+import { NameField } from '../parts/name-field.tsx'
 import { NumberField } from '../parts/number-field.tsx'
 
 const thisMonth = (): string => new Date().toISOString().slice(0, 7)
@@ -152,7 +153,14 @@ function AmountForm({ label, description, first, verb, onSend }: AmountFormProps
   return (
     <Form onSend={() => onSend(amount === undefined ? null : decimalText(amount))}>
       <Group align="flex-end">
-        <NumberField label={label} description={description} min={0} value={amount} onChange={setAmount} flex={1} />
+        <NumberField
+          label={label}
+          description={description}
+          {...AMOUNT_RULES}
+          value={amount}
+          onChange={setAmount}
+          flex={1}
+        />
         <Button type="submit" variant="default">
           {verb}
         </Button>
@@ -195,13 +203,13 @@ function NewUser({ onDone }: { onDone: () => void }) {
         value={name}
         onChange={event => setName(event.currentTarget.value)}
       />
-      <TextInput
+      <NameField
         label="User id"
-        required
-        description="Lower-case Latin letters, digits and hyphens"
+        pattern={/^[a-z0-9][a-z0-9._-]{0,63}$/}
+        rule="Use up to 64 lower-case Latin letters, digits, dots and hyphens."
         value={id}
         error={name !== '' && id === '' ? 'Enter an id, since none follows from this name.' : undefined}
-        onChange={event => setTypedId(event.currentTarget.value.trim())}
+        onChange={setTypedId}
       />
       <Select
         label="Role"
@@ -216,7 +224,7 @@ function NewUser({ onDone }: { onDone: () => void }) {
       <NumberField
         label="Monthly limit"
         description="ByteChips that their jobs may cost; empty means none"
-        min={0}
+        {...AMOUNT_RULES}
         value={limit}
         onChange={setLimit}
       />

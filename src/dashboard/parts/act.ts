@@ -41,3 +41,11 @@ export function showError(error: unknown): void {
     closeButtonProps: CLOSE
   })
 }
+
+/** Drops the second click of a double click. It would repeat an action, or undo it where Pause has become Resume. */
+export function ignoreRepeatedClick(event: MouseEvent): void {
+  const button = event.target instanceof Element ? event.target.closest('.mantine-Button-root, [role=menuitem]') : null
+  if (event.detail <= 1 || button === null || button.hasAttribute('data-repeats')) return
+  event.preventDefault()
+  event.stopPropagation()
+}

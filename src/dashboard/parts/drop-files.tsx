@@ -40,8 +40,13 @@ export function DropArea({ icon, label, onDrop, children }: DropAreaProps) {
   )
 }
 
-export function DropFiles({ files, onChange }: { files: readonly File[]; onChange: (files: readonly File[]) => void }) {
-  const label = 'Drop the input here'
+interface DropFilesProps {
+  readonly label?: string
+  readonly files: readonly Pick<File, 'name' | 'size'>[]
+  readonly onChange: (files: readonly File[]) => void
+}
+
+export function DropFiles({ label = 'Drop the input here', files, onChange }: DropFilesProps) {
   if (files.length === 0)
     return (
       <DropArea icon={<FileUp size={22} aria-hidden />} label={label} onDrop={dropped => onChange([...dropped.files])}>

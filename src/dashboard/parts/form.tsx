@@ -6,7 +6,7 @@ interface FormProps {
   readonly children: ReactNode
 }
 
-/** A form that calls `onSend` instead of loading a page: once for a double click, and not while it is under way. */
+/** A form that calls `onSend` instead of loading a page, and not while that is under way. */
 export function Form({ onSend, children }: FormProps) {
   const isSending = useRef(false)
   const send = async (button: string): Promise<void> => {
@@ -20,10 +20,6 @@ export function Form({ onSend, children }: FormProps) {
   }
   return (
     <form
-      onClickCapture={event => {
-        const isSubmit = event.target instanceof Element && event.target.closest('[type=submit]') !== null
-        if (isSubmit && event.detail > 1) event.preventDefault()
-      }}
       onSubmit={event => {
         event.preventDefault()
         // React bubbles events through portals, so an enclosing form would submit too.

@@ -10,8 +10,9 @@ interface NumberFieldProps extends NumberRules, Omit<TextInputProps, 'value' | '
 }
 
 /** Keeps the text as it is typed, so that what is saved is what is shown. */
-export function NumberField({ value, onChange, min, max, isInteger, isRequired, ...input }: NumberFieldProps) {
-  const rules = { min, max, isInteger, isRequired }
+export function NumberField(props: NumberFieldProps) {
+  const { value, onChange, min, max, isInteger, maxDecimals, isRequired, ...input } = props
+  const rules = { min, max, isInteger, maxDecimals, isRequired }
   const [typed, setTyped] = useState<{ readonly text: string; readonly value: number | undefined }>()
   const isTyped = typed !== undefined && typed.value === value
   const text = isTyped ? typed.text : String(value ?? '')

@@ -1,6 +1,7 @@
 import { Checkbox, JsonInput, Select, Stack, TextInput } from '@mantine/core'
 import { useState } from 'react'
 import type { JsonSchema } from '../data.ts'
+import { AMOUNT_RULES, decimalText } from '../number-text.ts'
 import { useFieldProblem } from './form.tsx'
 import { NumberField } from './number-field.tsx'
 
@@ -69,6 +70,15 @@ function Field({ name, schema, isRequired, value, onChange }: FieldProps) {
         description={common.description}
         checked={(value ?? schema.default) === true}
         onChange={event => onChange(event.currentTarget.checked)}
+      />
+    )
+  if (schema.format === 'amount')
+    return (
+      <NumberField
+        {...common}
+        {...AMOUNT_RULES}
+        value={value === undefined ? undefined : Number(value)}
+        onChange={amount => onChange(amount === undefined ? undefined : decimalText(amount))}
       />
     )
   if (!types.includes('string') && (types.includes('integer') || types.includes('number')))

@@ -22,8 +22,8 @@ export function JobDetails({ job }: { job: ListedJob }) {
           Id: <code>{job.id}</code>,
           App: run?.app ?? job.appId,
           Created: moment(job.createdAt ?? 0),
-          Partitioner: run?.partitioner,
-          Assembler: run?.assembler,
+          Partitioner: run?.partitioner ?? job.templateInfo.partitioner,
+          Assembler: run?.assembler ?? job.templateInfo.assembler,
           Confidence: run === null ? undefined : confidenceText(run.verification),
           Ran: run === null ? undefined : `${countOf(run.executions, 'time')}, ${countOf(run.disputes, 'dispute')}`,
           'Kept until': run?.removedAt === undefined ? undefined : moment(run.removedAt),
@@ -101,11 +101,11 @@ function Explained({ job }: { job: ListedJob }) {
             ]}
           />
 
-          {refused.some(({ reasons }) => reasons.length > 0) && (
+          {job.run?.isPaused !== true && (
             <TitledTable
               frame={Section}
               title="Excluded machines"
-              rows={refused}
+              rows={refused.filter(({ reasons }) => reasons.length > 0)}
               idOf={({ worker }) => worker}
               columns={[
                 { ...MACHINE_COLUMN, width: '35%' },

@@ -1,9 +1,10 @@
-import { Button, Group, Menu, Stack, Tabs, Text } from '@mantine/core'
-import { Ellipsis, Play, Square, Trash2 } from 'lucide-react'
+import { Button, Group, Menu, Stack, Tabs, Text, VisuallyHidden } from '@mantine/core'
+import { Ellipsis, Pencil, Play, Square, Trash2 } from 'lucide-react'
 import { useState } from 'react'
-import { useLocation } from 'wouter'
+import { Link, useLocation } from 'wouter'
+import type { JobOrigin } from '../../../api/routes/job-details.ts'
 import { isNotFoundError } from '../../connection.ts'
-import { type ListedJob, useApiQuery } from '../../data.ts'
+import { type ListedJob, useApiQuery, useMe } from '../../data.ts'
 import { useChunkSteps, useLiveJob } from '../../live.ts'
 import { act } from '../../parts/act.ts'
 import { JobStateBadge } from '../../parts/job-state.tsx'
@@ -13,7 +14,9 @@ import { FailureNotice, Notice, sentence, LoadingIndicator } from '../../parts/s
 import {
   byc,
   count,
+  countOf,
   duration,
+  gpuCount,
   hasEnded,
   isOpenEnded,
   isQueued,
@@ -24,6 +27,7 @@ import {
   stateOf
 } from '../../format.ts'
 import { commandOfJob } from '../new-job/command-app.ts'
+import { fitsForm } from '../new-job/draft.ts'
 import { ChainPanel } from './chain.tsx'
 import { ChunkDrawer } from './chunks.tsx'
 import { JobDetails } from './details.tsx'
@@ -64,7 +68,7 @@ function JobView({ job }: { job: ListedJob }) {
   const noun = taskNoun(job)
   const shown = tab ?? (run === null ? 'details' : isDone && hasChunks ? 'results' : 'chunks')
   const mosaic = hasChunks && run.chunks.total > 0 && run.open === undefined && (
-    <Panel key="mosaic" title="Chunks">
+    <Panel title="Chunks">
       {chunks.job === job.id && chunks.steps.length > 0 ? (
         <Mosaic chunks={chunks} onOpen={setChunk} />
       ) : (
@@ -73,7 +77,8 @@ function JobView({ job }: { job: ListedJob }) {
     </Panel>
   )
   const tabs = (
-    <Panel key="tabs">
+    <Panel>
+      <VisuallyHidden component="h2">Results and details</VisuallyHidden>
       <Tabs value={shown} onChange={setTab} keepMounted={false}>
         <Tabs.List mb="md">
           {hasChunks && <Tabs.Tab value="results">Results</Tabs.Tab>}
@@ -108,8 +113,10 @@ function JobView({ job }: { job: ListedJob }) {
           <Group gap="xs">
             <JobStateBadge job={job} />
             <Text size="sm" className="numbers">
-              {commandOfJob(job) === undefined ? (run?.app ?? job.appId) : 'a command'} ·{' '}
-              {since(job.startedAt ?? job.createdAt)}
+              {commandOfJob(job) === undefined
+                ? (run?.app ?? job.appId.replace(/^(sha256:.{12}).*/, '$1'))
+                : 'a command'}{' '}
+              · {since(job.startedAt ?? job.createdAt)}
             </Text>
           </Group>
         }
@@ -124,19 +131,22 @@ function JobView({ job }: { job: ListedJob }) {
       </PageHead>
       <Stack gap="lg">
         <JobNotices job={job} />
+        {isDone && hasChunks && tabs}
         {run !== null && <ChainPanel job={job} />}
         {run !== null && !isQueued(job) && (
           <Panel>
             {hasChunks && <Stages job={job} />}
             <div className="figures" style={{ marginTop: hasChunks ? 22 : 0 }}>
               <ProgressTiles job={job} run={run} />
+              {run.gpus !== undefined && <StatTile name="GPUs per task">{gpuCount(run.gpus)}</StatTile>}
               <StatTile name="Cost">{byc(run.cost)}</StatTile>
               {Number(run.ownWork) > 0 && <StatTile name="Own machines">{byc(run.ownWork)}</StatTile>}
             </div>
           </Panel>
         )}
         {hasChunks && <ChecksPanel run={run} />}
-        {isDone ? [tabs, mosaic] : [mosaic, tabs]}
+        {mosaic}
+        {!(isDone && hasChunks) && tabs}
       </Stack>
       <ChunkDrawer job={job} chunk={chunk} onClose={() => setChunk(undefined)} />
     </>
@@ -200,12 +210,38 @@ function JobNotices({ job }: { job: ListedJob }) {
             : error.remedy !== undefined && sentence(error.remedy)}
         </Notice>
       )}
-      {warnings.map(warning => (
-        <Notice key={warning} tone="waiting">
-          {sentence(warning)}
-        </Notice>
-      ))}
+      <Warnings warnings={warnings} isFolded={state === 'COMPLETED'} />
     </>
+  )
+}
+
+/** @param isFolded keeps a finished job's result in view */
+function Warnings({ warnings, isFolded }: { warnings: readonly string[]; isFolded: boolean }) {
+  const [first, ...others] = warnings.map(warning => (
+    <Notice key={warning} tone="waiting">
+      {sentence(warning)}
+    </Notice>
+  ))
+  if (!isFolded || others.length === 0) return [first, others]
+  return (
+    <>
+      {first}
+      <details className="more">
+        <summary>{countOf(others.length, 'more warning')}</summary>
+        <Stack gap="xs">{others}</Stack>
+      </details>
+    </>
+  )
+}
+
+function EditButton({ job }: { job: ListedJob }) {
+  const origin = useApiQuery<JobOrigin>(`/v1/computing/jobs/${job.id}/origin`).data
+  const { user } = useMe()
+  if (origin === undefined || job.templateInfo.owner !== user?.id || !fitsForm(job, origin)) return null
+  return (
+    <Button component={Link} href={`/new?like=${job.id}&edit`} variant="default" leftSection={<Pencil size={14} />}>
+      Edit
+    </Button>
   )
 }
 
@@ -223,6 +259,7 @@ function Actions({ job }: { job: ListedJob }) {
           Start
         </Button>
       )}
+      {job.run === null && <EditButton job={job} />}
       {isRunning(job) && <SteeringButtons job={job} />}
       {isRunning(job) && job.run?.open !== undefined && <EndingButtons job={job} />}
       {isRunning(job) && (

@@ -1,14 +1,20 @@
-import { Button, Group, Select, Stack, Text, Textarea } from '@mantine/core'
+import { Select, Text, Textarea } from '@mantine/core'
 import { RotateCcw } from 'lucide-react'
 import { useState } from 'react'
+import type { JobOrigin } from '../../../api/routes/job-details.ts'
 import { type CatalogItem, type ListedJob, useApiQuery, useOwnerLabel } from '../../data.ts'
 import { act, showError } from '../../parts/act.ts'
 import { count, shortId } from '../../format.ts'
-import { Command } from '../../parts/command.tsx'
-import { DialogButton } from '../../parts/dialog.tsx'
+import { Command, quotedForPasting } from '../../parts/command.tsx'
+import { DialogButton, DialogForm } from '../../parts/dialog.tsx'
+import { LoadingIndicator } from '../../parts/states.tsx'
 import { commandOfJob, pushCommand } from '../new-job/command-app.ts'
+import { settingFlags } from '../new-job/draft.ts'
 import type { Values } from '../../parts/schema-form.tsx'
 import { SettingsFields } from './settings.tsx'
+
+/** Stands for the code that the job has run so far. */
+const UNCHANGED = 'unchanged'
 
 /** Runs the missing chunks, optionally with a fixed app or other settings. Completed chunks are kept. */
 export function RetryButton({ job }: { job: ListedJob }) {
@@ -22,38 +28,55 @@ export function RetryButton({ job }: { job: ListedJob }) {
   )
 }
 
+interface AppChoices {
+  readonly options: readonly { readonly value: string; readonly label: string }[]
+  readonly preferred: string
+}
+
+/** The job's own code, and what else has been pushed under its app's name. Undefined until that is current. */
+function useAppChoices(job: ListedJob): AppChoices | undefined {
+  const apps = useApiQuery<{ apps: readonly CatalogItem[] }>('/v1/dev/apps?limit=1000')
+  const origin = useApiQuery<JobOrigin>(`/v1/computing/jobs/${job.id}/origin`)
+  const ownerLabel = useOwnerLabel()
+  if (!apps.isFetchedAfterMount || !origin.isFetchedAfterMount) return undefined
+  const tag = job.run?.app ?? ''
+  const others = (apps.data?.apps ?? []).filter(
+    ({ name, hash }) => name === tag.split('@', 1)[0] && Uint8Array.fromBase64(hash).toHex() !== origin.data?.appHash
+  )
+  // If the job ran an unregistered directory, any member may have pushed an app with that name.
+  const replacement = others.find(({ id, owner }) => id === tag && owner === job.templateInfo.owner)
+  return {
+    options: [
+      { value: UNCHANGED, label: `${tag}, as this job ran it` },
+      ...others.map(({ id, owner }) => ({
+        value: id,
+        label: `${ownerLabel(id, owner)}${id === tag ? ', as it is pushed now' : ''}`
+      }))
+    ],
+    preferred: job.run?.state === 'CANCELLED' ? UNCHANGED : (replacement?.id ?? UNCHANGED)
+  }
+}
+
 function Retry({ job, onDone }: { job: ListedJob; onDone: () => void }) {
   const earlier = commandOfJob(job)
   const [command, setCommand] = useState(earlier ?? '')
-  const [app, setApp] = useState<string | null>(job.run?.app ?? null)
+  const [chosen, setChosen] = useState<string | null>(null)
   const [changes, setChanges] = useState<Values>({})
-  const [isSending, setIsSending] = useState(false)
-  const apps = useApiQuery<{ apps: readonly CatalogItem[] }>(
-    earlier === undefined ? '/v1/dev/apps?limit=1000' : undefined
-  )
-  const name = (job.run?.app ?? '').split('@', 1)[0]
-  const ownerLabel = useOwnerLabel()
-  // Show owners: if the job ran an unregistered directory, any member may have pushed an app with that name.
-  const versions = (apps.data?.apps ?? [])
-    .filter(block => block.name === name && block.id !== job.run?.app)
-    .map(({ id, owner }) => ({ value: id, label: ownerLabel(id, owner) }))
+  const choices = useAppChoices(job)
+  if (choices === undefined) return <LoadingIndicator />
+  const app = earlier === undefined ? (chosen ?? choices.preferred) : UNCHANGED
   const { done = 0, total = 0 } = job.run?.chunks ?? {}
   const retry = async (): Promise<void> => {
-    setIsSending(true)
-    try {
-      const isChanged = earlier === undefined ? app !== job.run?.app : command !== earlier
-      const newApp =
-        earlier === undefined ? app : isChanged ? await pushCommand(command, new AbortController().signal) : ''
-      const body = isChanged ? { ...changes, app: newApp } : changes
-      if ((await act('POST', `/v1/computing/jobs/${job.id}/retry`, 'Retrying failed chunks', body)) !== undefined)
-        onDone()
-    } catch (error) {
-      showError(error)
-    }
-    setIsSending(false)
+    const isEdited = earlier !== undefined && command !== earlier
+    const fixed = isEdited ? await pushCommand(command, new AbortController().signal).catch(showError) : app
+    if (fixed === undefined) return
+    const body = fixed === UNCHANGED ? changes : { ...changes, app: fixed }
+    if ((await act('POST', `/v1/computing/jobs/${job.id}/retry`, 'Retrying failed chunks', body)) !== undefined)
+      onDone()
   }
+  const flags = [...(app === UNCHANGED ? [] : [`--app ${quotedForPasting(app)}`]), ...settingFlags(changes)]
   return (
-    <Stack>
+    <DialogForm verb="Retry" isReady onSend={retry}>
       <Text size="sm">
         {count(done)} of {count(total)} chunks are done, and stay as they are. Only the others run again.
       </Text>
@@ -61,9 +84,9 @@ function Retry({ job, onDone }: { job: ListedJob; onDone: () => void }) {
         <Select
           label="App"
           description="Push a fixed version of the app to choose it here"
-          data={[job.run?.app ?? '', ...versions]}
+          data={choices.options}
           value={app}
-          onChange={setApp}
+          onChange={setChosen}
           allowDeselect={false}
         />
       ) : (
@@ -79,15 +102,7 @@ function Retry({ job, onDone }: { job: ListedJob; onDone: () => void }) {
         />
       )}
       <SettingsFields job={job} changes={changes} onChange={setChanges} />
-      <Command label="CLI equivalent" text={`nightshift job retry ${shortId(job.id)}`} />
-      <Group justify="flex-end">
-        <Button variant="default" onClick={onDone}>
-          Cancel
-        </Button>
-        <Button loading={isSending} onClick={() => void retry()}>
-          Retry
-        </Button>
-      </Group>
-    </Stack>
+      <Command label="CLI equivalent" text={[`nightshift job retry ${shortId(job.id)}`, ...flags].join(' ')} />
+    </DialogForm>
   )
 }

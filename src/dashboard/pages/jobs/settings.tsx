@@ -10,8 +10,8 @@ import { TOLERANCE_FIELD } from '../new-job/draft.ts'
 
 /** Rules are no fields, since a job's warnings give them as commands. */
 const FIELDS: Readonly<Record<Exclude<keyof JobSettings, 'check' | 'compare' | 'distrust'>, JsonSchema>> = {
-  budget: { type: 'string', title: 'Budget', description: 'ByteChips, including what is spent' },
-  maxPrice: { type: 'string', title: 'Maximum price per chunk', description: 'ByteChips' },
+  budget: { type: 'string', format: 'amount', title: 'Budget', description: 'ByteChips, including what is spent' },
+  maxPrice: { type: 'string', format: 'amount', title: 'Maximum price per chunk', description: 'ByteChips' },
   taskTimeout: { type: 'number', minimum: 0, title: 'Chunk timeout', description: 'seconds' },
   jobTimeout: { type: 'number', minimum: 0, title: 'Job timeout', description: 'seconds; 0 for none' },
   memoryMiB: { type: 'integer', minimum: 512, title: 'Memory per chunk', description: 'MiB' },

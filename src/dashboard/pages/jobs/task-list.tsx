@@ -149,10 +149,16 @@ function Pager({ offset, total, onChange }: { offset: number; total: number; onC
       <MutedText className="numbers">
         {count(offset + 1)}–{count(end)} of {count(total)}
       </MutedText>
-      <Button size="xs" variant="default" disabled={offset === 0} onClick={() => onChange(offset - PAGE_SIZE)}>
+      <Button
+        data-repeats
+        size="xs"
+        variant="default"
+        disabled={offset === 0}
+        onClick={() => onChange(offset - PAGE_SIZE)}
+      >
         Previous
       </Button>
-      <Button size="xs" variant="default" disabled={end === total} onClick={() => onChange(end)}>
+      <Button data-repeats size="xs" variant="default" disabled={end === total} onClick={() => onChange(end)}>
         Next
       </Button>
     </Group>

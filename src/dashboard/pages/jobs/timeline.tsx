@@ -50,6 +50,7 @@ export function Timeline({ job, onOpen }: { job: ListedJob; onOpen: (chunk: numb
               <Group gap="xs">
                 {CONTROLS.map(([name, shift, scale]) => (
                   <Button
+                    data-repeats
                     key={name}
                     size="xs"
                     variant="default"

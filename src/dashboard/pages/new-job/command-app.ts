@@ -65,7 +65,7 @@ export function useCommandApp(command: string): { readonly app: string; readonly
  * so that another user's text never becomes a command.
  */
 export function commandOfJob({ description, run, appId, templateId, templateInfo }: ListedJob): string | undefined {
-  if (templateInfo.owner !== 'local' || templateId !== '') return undefined
+  if (templateInfo.owner !== 'local' || templateId !== '' || description === '') return undefined
   const isCommand =
     run === null ? appId.startsWith('sha256:') : [NAME, FORMER_NAME].some(name => run.app.startsWith(`${name}@`))
   return isCommand ? description : undefined

@@ -1,4 +1,4 @@
-import { Checkbox, Progress, SegmentedControl, Select, Stack, Text, TextInput } from '@mantine/core'
+import { Anchor, Checkbox, Progress, SegmentedControl, Select, Stack, Text, TextInput } from '@mantine/core'
 import { useDebouncedValue } from '@mantine/hooks'
 import { useQuery } from '@tanstack/react-query'
 import { useState } from 'react'
@@ -6,13 +6,13 @@ import { locationOf } from '../../../model/address.ts'
 import { requestApi } from '../../connection.ts'
 import { useApiQuery } from '../../data.ts'
 import { DropFiles } from '../../parts/drop-files.tsx'
-import { FailureNotice, MutedText } from '../../parts/states.tsx'
+import { FailureNotice, MutedText, Notice } from '../../parts/states.tsx'
 import { bytes, countOf } from '../../format.ts'
 import { type Draft, isAddress, isBucketAddress, movedTo } from './draft.ts'
 import type { SentFiles } from './sent-files.ts'
 
 interface DataProps {
-  readonly draft: Pick<Draft, 'address' | 'secret'>
+  readonly draft: Pick<Draft, 'address' | 'secret' | 'inputFrom'>
   readonly input: SentFiles
   readonly onFiles: (files: readonly File[]) => void
   readonly onAddress: (change: Partial<Pick<Draft, 'address' | 'secret'>>) => void
@@ -37,6 +37,9 @@ export function DataInput({ draft, input, onFiles, onAddress }: DataProps) {
           { value: 'elsewhere', label: 'Bucket or URL' }
         ]}
       />
+      {draft.inputFrom !== undefined && !isRemoteSource && input.files.length === 0 && (
+        <MutedText>Unless you choose other data, the input is the output of job {draft.inputFrom}.</MutedText>
+      )}
       {isRemoteSource ? (
         <RemoteInput {...draft} onChange={onAddress} />
       ) : (
@@ -48,6 +51,16 @@ export function DataInput({ draft, input, onFiles, onAddress }: DataProps) {
 
 const UploadInput = ({ input, onFiles }: Pick<DataProps, 'input' | 'onFiles'>) => (
   <>
+    {input.lost.length > 0 && (
+      <Notice tone="waiting" title="Choose the input again">
+        The coordinator no longer has{' '}
+        {input.lost.length === 1 ? input.lost[0]?.name : countOf(input.lost.length, 'file')}, because it deletes the
+        input of a completed job.{' '}
+        <Anchor component="button" type="button" fz="inherit" underline="always" onClick={() => onFiles([])}>
+          Go on without input
+        </Anchor>
+      </Notice>
+    )}
     <DropFiles files={input.files} onChange={onFiles} />
     {input.isSending && (
       <div>

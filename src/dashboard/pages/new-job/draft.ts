@@ -1,4 +1,5 @@
 import { addressOf, locationOf } from '../../../model/address.ts'
+import type { JobOrigin } from '../../../api/routes/job-details.ts'
 import type { DataLocation } from '../../../model/block.ts'
 import type { SettingWith } from '../../../model/job-settings.ts'
 import type { SentFile } from '../../connection.ts'
@@ -6,6 +7,7 @@ import type { ListedJob, JsonSchema } from '../../data.ts'
 import { quotedForPasting } from '../../parts/command.tsx'
 import type { Values } from '../../parts/schema-form.tsx'
 import { commandOfJob } from './command-app.ts'
+import type { NamedFile } from './sent-files.ts'
 
 export interface Draft {
   readonly name: string
@@ -27,6 +29,9 @@ export interface Draft {
   readonly destination?: string
   /** the job whose results are taken over */
   readonly reuse?: string | undefined
+  /** the job whose output is the input, unless another is given */
+  readonly inputFrom?: string | undefined
+  readonly description?: string | undefined
 }
 
 export const EMPTY: Draft = {
@@ -50,7 +55,7 @@ export function draftOf(job: ListedJob, userId: string | undefined): Draft {
   const isOwn = job.templateInfo.owner === userId
   // Keep an unregistered engine's hash: any member could push another under its name.
   const engine = (kind: 'partitioner' | 'assembler'): string =>
-    isOwn && job.templateInfo[kind].startsWith('sha256:') ? job.templateInfo[kind] : (run?.[kind] ?? 'passthrough')
+    run === null || (isOwn && job.templateInfo[kind].startsWith('sha256:')) ? job.templateInfo[kind] : run[kind]
   return {
     name,
     template,
@@ -64,6 +69,20 @@ export function draftOf(job: ListedJob, userId: string | undefined): Draft {
     ...dataSourceFields(dataSource),
     ...(isOwn ? {} : { secret: '', template: '', config: inheritedFrom(config) })
   }
+}
+
+/** A draft as its owner edits it. Unlike a copy, it keeps its destination. */
+export function editedDraftOf(job: ListedJob, { reuse }: JobOrigin): Draft {
+  const destination = job.dataDestination === null ? undefined : addressOf(job.dataDestination)
+  return { ...draftOf(job, job.templateInfo.owner), reuse, description: job.description, destination }
+}
+
+/** Whether the form can hold all of a draft. One that the API has made may have more. */
+export function fitsForm(job: ListedJob, origin: JobOrigin): boolean {
+  const body = bodyOf(editedDraftOf(job, origin), '', [])
+  const isKept = (name: 'dataSource' | 'dataDestination'): boolean =>
+    Object.entries(job[name]?.params ?? {}).every(([key, value]) => body[name]?.params?.[key] === value)
+  return (origin.after ?? origin.inputFrom) === undefined && isKept('dataSource') && isKept('dataDestination')
 }
 
 /** The compiler keeps this equal to the model's list, whose schemas would add half a megabyte to the page. */
@@ -128,7 +147,12 @@ export const TOLERANCE_FIELD: JsonSchema = {
 
 export const JOB_LIMITS_FORM: JsonSchema = {
   properties: {
-    budget: { type: 'string', title: 'Budget', description: 'ByteChips; the unspent part is refunded' },
+    budget: {
+      type: 'string',
+      format: 'amount',
+      title: 'Budget',
+      description: 'ByteChips; the unspent part is refunded'
+    },
     trust: {
       enum: ['open', 'verified', 'private', 'local'],
       default: 'open',
@@ -165,7 +189,7 @@ function outputOf({ address, destination, config }: Pick<Draft, 'address' | 'des
 }
 
 /** @param app the app to run; for a command, its generated app */
-export function bodyOf({ name, kind, command, ...draft }: Draft, app: string, files: readonly SentFile[]): object {
+export function bodyOf({ name, kind, command, ...draft }: Draft, app: string, files: readonly SentFile[]) {
   const { template, partitioner, assembler, params, address, secret } = draft
   const { destination, config } = outputOf(draft)
   const secretId = secret === '' ? undefined : secret
@@ -176,20 +200,21 @@ export function bodyOf({ name, kind, command, ...draft }: Draft, app: string, fi
     assembler,
     params,
     config,
-    ...(kind === 'command' ? { description: command, name: title } : {}),
+    ...(kind === 'command' ? { description: command, name: title } : { description: draft.description }),
     ...(name === '' ? {} : { name }),
     ...(kind === 'command' || template === '' ? {} : { templateId: template }),
     ...(draft.reuse === undefined ? {} : { reuse: draft.reuse }),
     ...(files.length === 0 ? {} : { files }),
-    ...(isAddress(address) ? { dataSource: locationOf(address, secretId) } : {}),
-    ...(destination === undefined ? {} : { dataDestination: locationOf(destination, secretId) })
+    inputFrom: files.length > 0 || isAddress(address) ? undefined : draft.inputFrom,
+    dataSource: isAddress(address) ? locationOf(address, secretId) : undefined,
+    dataDestination: destination === undefined ? undefined : locationOf(destination, secretId)
   }
 }
 
 /** Strings that `--param` would parse as JSON unless quoted. */
 const LIKE_JSON = /^\s*(["[{]|([-+.\deE]+|true|false|null)\s*$)/
 
-export function commandOf(draft: Draft, files: readonly File[]): string {
+export function commandOf(draft: Draft, files: readonly NamedFile[]): string {
   const { name, kind, command, app, partitioner, assembler, params, address, secret } = draft
   const { destination, config } = outputOf(draft)
   // Another user's job or template may give a local path as URL or block, which the CLI would upload.
@@ -201,14 +226,6 @@ export function commandOf(draft: Draft, files: readonly File[]): string {
     const text = typeof value === 'string' && !LIKE_JSON.test(value) ? value : JSON.stringify(value)
     return `--param ${quotedForPasting(`${key}=${text}`)}`
   }
-  // Setting names are untrusted too.
-  const flag = (key: string): string =>
-    quotedForPasting(`--${key.replaceAll(/[A-Z]/g, letter => `-${letter.toLowerCase()}`)}`)
-  // Prevents argument injection: after a boolean flag, a value like "--out=…" would parse as an option.
-  const setting = (key: string, value: string): string =>
-    key === 'memoryMiB'
-      ? setting('memory', `${value}M`)
-      : `${flag(key)}${/^\w/.test(value) ? ' ' : '='}${quotedForPasting(value)}`
   return [
     `nightshift job run --app ${block(app, 'APP')}`,
     ...(name === '' ? [] : [`--name ${quotedForPasting(name)}`]),
@@ -217,12 +234,25 @@ export function commandOf(draft: Draft, files: readonly File[]): string {
     ...Object.entries(params.app).map(([key, value]) => option(`app.${key}`, value)),
     ...Object.entries(params.partitioner).map(([key, value]) => option(`partitioner.${key}`, value)),
     ...Object.entries(params.assembler).map(([key, value]) => option(`assembler.${key}`, value)),
-    ...Object.entries(config).flatMap(([key, value]) =>
-      value === false ? [] : [value === true ? flag(key) : setting(key, String(value))]
-    ),
+    ...settingFlags(config),
     ...(draft.reuse === undefined ? [] : [`--reuse ${draft.reuse}`]),
     ...input.map(file => `--input ${file}`),
     ...(destination === undefined ? [] : [`--out ${quotedForPasting(destination)}`]),
     ...(!isAddress(address) || secret === '' ? [] : [`--secret ${quotedForPasting(secret)}`])
   ].join(' \\\n  ')
+}
+
+/** A job's settings as options of the command line. */
+export function settingFlags(config: Values): readonly string[] {
+  // Setting names are untrusted too.
+  const flag = (key: string): string =>
+    quotedForPasting(`--${key.replaceAll(/[A-Z]/g, letter => `-${letter.toLowerCase()}`)}`)
+  // Prevents argument injection: after a boolean flag, a value like "--out=…" would parse as an option.
+  const setting = (key: string, value: string): string =>
+    key === 'memoryMiB'
+      ? setting('memory', `${value}M`)
+      : `${flag(key)}${/^\w/.test(value) ? ' ' : '='}${quotedForPasting(value)}`
+  return Object.entries(config).flatMap(([key, value]) =>
+    value === false ? [] : [value === true ? flag(key) : setting(key, String(value))]
+  )
 }

@@ -2,84 +2,92 @@ import { Button, Group, SegmentedControl, Select, SimpleGrid, Stack, Textarea, T
 import { Play } from 'lucide-react'
 import { useState } from 'react'
 import { Link, useLocation, useSearchParams } from 'wouter'
-import type { DataLocation } from '../../../model/block.ts'
+import type { JobOrigin } from '../../../api/routes/job-details.ts'
 import { requestApi } from '../../connection.ts'
 import { type CatalogItem, type ListedJob, type JsonSchema, useApiQuery, useMe, useOwnerLabel } from '../../data.ts'
 import { SchemaForm, type Values } from '../../parts/schema-form.tsx'
 import { PageHead, Panel } from '../../parts/shell.tsx'
-import { QueryView, FailureNotice, MutedText } from '../../parts/states.tsx'
+import { QueryView, FailureNotice, LoadingIndicator, MutedText } from '../../parts/states.tsx'
 import { useCommandApp } from './command-app.ts'
 import {
   bodyOf,
   commandOf,
   type Draft,
   draftOf,
+  editedDraftOf,
   EMPTY,
   isAddress,
   isBucketAddress,
   JOB_LIMITS_FORM,
-  defaultPartitioning,
-  dataSourceFields
+  defaultPartitioning
 } from './draft.ts'
 import { BucketOutput, DataInput } from './data.tsx'
 import { PlanOf } from './plan.tsx'
 import { SaveTemplate } from './save-template.tsx'
 import { useSentFiles } from './sent-files.ts'
+import { type Template, withApp, withTemplate } from './templates.ts'
+import { showError } from '../../parts/act.ts'
 import { Form } from '../../parts/form.tsx'
-
-interface Template extends Pick<Draft, 'app' | 'partitioner' | 'assembler' | 'params'> {
-  readonly id: string
-  readonly owner: string
-  readonly config?: Values
-  readonly dataSource?: DataLocation | null
-}
 
 export function NewJobPage() {
   const { isOwner, user } = useMe()
   const [query] = useSearchParams()
   const like = query.get('like')
-  const wanted = query.get('app') ?? ''
   // The URL is untrusted. Encoding prevents path traversal to an uploaded file that mimics a job.
-  const earlier = useApiQuery<{ job: ListedJob }>(
-    like === null ? undefined : `/v1/computing/jobs/${encodeURIComponent(like)}`
-  )
+  const path = like === null ? undefined : `/v1/computing/jobs/${encodeURIComponent(like)}`
+  const earlier = useApiQuery<{ job: ListedJob }>(path)
+  const origin = useApiQuery<JobOrigin>(path && `${path}/origin`)
   const apps = useApiQuery<{ apps: readonly CatalogItem[] }>('/v1/dev/apps?limit=1000')
   const engines = useApiQuery<{ engines: readonly CatalogItem[] }>('/v1/dev/engines?limit=1000')
   const templates = useApiQuery<{ templates: readonly Template[] }>('/v1/dev/templates?limit=1000')
-  for (const needed of like === null ? [apps, engines] : [apps, engines, earlier])
+  // The form starts from these once, so a cached answer will not do.
+  for (const needed of [apps, engines, templates, ...(like === null ? [] : [earlier, origin])]) {
     if (needed.data === undefined) return <QueryView<unknown> of={needed}>{() => null}</QueryView>
-  const known = apps.data?.apps ?? []
-  const { job } = earlier.data ?? {}
-  const first: Draft =
-    job === undefined
-      ? { ...EMPTY, app: wanted, kind: known.length === 0 && isOwner ? 'command' : 'app' }
-      : { ...draftOf(job, user?.id), reuse: query.has('reuse') ? job.id : undefined }
-  return (
-    <JobForm
-      apps={known}
-      engines={engines.data?.engines ?? []}
-      templates={templates.data?.templates ?? []}
-      first={first}
-    />
-  )
+    if (!needed.isFetchedAfterMount) return <LoadingIndicator />
+  }
+  const lists = {
+    apps: apps.data?.apps ?? [],
+    engines: engines.data?.engines ?? [],
+    templates: templates.data?.templates ?? []
+  }
+  if (earlier.data === undefined || origin.data === undefined) {
+    const wanted = query.get('app')
+    const blank: Draft = { ...EMPTY, kind: lists.apps.length === 0 && isOwner ? 'command' : 'app' }
+    const app = lists.apps.find(({ id, name }) => id === wanted || name === wanted)
+    return <JobForm {...lists} first={withApp(blank, app, lists.templates)} files={[]} />
+  }
+  const { job } = earlier.data
+  const isOwn = job.templateInfo.owner === user?.id
+  const { files = [], inputFrom } = isOwn ? origin.data : {}
+  if (query.has('edit') && isOwn && job.run === null)
+    return <JobForm key={job.id} {...lists} first={editedDraftOf(job, origin.data)} files={files} replaces={job.id} />
+  const copy = { ...draftOf(job, user?.id), inputFrom, reuse: query.has('reuse') ? job.id : undefined }
+  return <JobForm key={job.id} {...lists} first={copy} files={files} />
 }
-
-const strictnessOf = (trust: unknown): number => ['verified', 'private', 'local'].findIndex(level => level === trust)
 
 interface JobFormProps {
   readonly apps: readonly CatalogItem[]
   readonly engines: readonly CatalogItem[]
   readonly templates: readonly Template[]
   readonly first: Draft
+  readonly files: JobOrigin['files']
+  /** the draft that is being edited */
+  readonly replaces?: string
 }
 
-function JobForm({ apps, engines, templates, first }: JobFormProps) {
+/** Removes the draft that an edited one replaces, unless it was started meanwhile. */
+async function removeDraft(id: string): Promise<void> {
+  const path = `/v1/computing/jobs/${id}`
+  if ((await requestApi<{ job: ListedJob }>('GET', path)).job.run === null) await requestApi('DELETE', path)
+}
+
+function JobForm({ apps, engines, templates, first, files: earlierFiles, replaces }: JobFormProps) {
   // Commands run host programs, which only the owner may do.
   const { isOwner } = useMe()
   const [draft, setDraft] = useState(first)
   const [error, setError] = useState<unknown>()
   const [isStarting, setIsStarting] = useState(false)
-  const input = useSentFiles()
+  const input = useSentFiles(earlierFiles)
   const typed = useCommandApp(draft.kind === 'command' ? draft.command : '')
   const [, go] = useLocation()
   const app = useApiQuery<{ block: { paramsSchema?: JsonSchema } }>(
@@ -90,25 +98,8 @@ function JobForm({ apps, engines, templates, first }: JobFormProps) {
     change({ params: { ...draft.params, [of]: values } })
   const choose = (value: string | null): void => {
     const template = templates.find(({ id }) => value === `template ${id}`)
-    if (template === undefined) change({ template: '', app: value ?? '', params: { ...draft.params, app: {} } })
-    else {
-      const { app: tag, partitioner, assembler, params, config = {}, dataSource } = template
-      // Never relax the trust level: its field is collapsed, so the change would go unnoticed.
-      const { trust, budget } = draft.config
-      const isKept = strictnessOf(trust) > strictnessOf(config['trust'])
-      // Keep a typed budget: a member's template has none, and the default may be much higher.
-      const isTyped =
-        budget !== undefined && budget !== templates.find(({ id }) => id === draft.template)?.config?.['budget']
-      change({
-        template: template.id,
-        app: tag,
-        partitioner,
-        assembler,
-        params: { ...EMPTY.params, ...params },
-        config: { ...config, ...(isKept ? { trust } : {}), ...(isTyped ? { budget } : {}) },
-        ...dataSourceFields(dataSource)
-      })
-    }
+    const named = apps.find(({ id }) => id === value)
+    setDraft(template === undefined ? withApp(draft, named, templates) : withTemplate(draft, template, templates))
   }
   const chosen = draft.kind === 'command' ? typed.app : draft.app
   const body = bodyOf(draft, chosen, input.sent)
@@ -126,19 +117,22 @@ function JobForm({ apps, engines, templates, first }: JobFormProps) {
     setIsStarting(true)
     setError(undefined)
     await requestApi<{ job: ListedJob }>('POST', '/v1/computing/jobs', { ...body, run: isStarted }).then(
-      ({ job }) => go(`/jobs/${job.id}`),
+      async ({ job }) => {
+        if (replaces !== undefined) await removeDraft(replaces).catch(showError)
+        go(`/jobs/${job.id}`, { replace: replaces !== undefined })
+      },
       setError
     )
     setIsStarting(false)
   }
   const hasBadOutput =
     isBucketAddress(draft.address) && Boolean(draft.destination) && !isBucketAddress(draft.destination)
-  const isReady =
-    chosen !== '' && !input.isSending && (draft.address === '' || isAddress(draft.address)) && !hasBadOutput
+  const hasInput = !input.isSending && input.lost.length === 0
+  const isReady = chosen !== '' && hasInput && (draft.address === '' || isAddress(draft.address)) && !hasBadOutput
   return (
     <>
       <PageHead
-        title="New job"
+        title={replaces === undefined ? 'New job' : 'Edit a draft'}
         commands={{ 'This job as a command': commandOf(draft, input.files), 'As JSON': JSON.stringify(body) }}
       />
       <Form onSend={async button => await submit(button !== 'draft')}>
@@ -172,7 +166,7 @@ function JobForm({ apps, engines, templates, first }: JobFormProps) {
                     onChange={event => change({ command: event.currentTarget.value })}
                   />
                 ) : (
-                  <ChooseApp apps={apps} templates={templates} value={draft.app} onChange={choose} />
+                  <ChooseApp apps={apps} templates={templates} draft={draft} onChange={choose} />
                 )}
                 {draft.kind === 'command' && (
                   <MutedText>
@@ -237,7 +231,7 @@ function JobForm({ apps, engines, templates, first }: JobFormProps) {
                 {isReady ? (
                   <PlanOf body={body} hasData={input.files.length > 0 || draft.address !== ''} />
                 ) : (
-                  <MutedText>Choose what to run to see its estimated time and cost.</MutedText>
+                  <MutedText>Choose what to run, and its data, to see its estimated time and cost.</MutedText>
                 )}
                 {error !== undefined && <FailureNotice error={error} />}
                 <Group grow>
@@ -259,11 +253,11 @@ function JobForm({ apps, engines, templates, first }: JobFormProps) {
 }
 
 interface ChooseAppProps extends Pick<JobFormProps, 'apps' | 'templates'> {
-  readonly value: string
+  readonly draft: Draft
   readonly onChange: (value: string | null) => void
 }
 
-function ChooseApp({ apps, templates, value, onChange }: ChooseAppProps) {
+function ChooseApp({ apps, templates, draft, onChange }: ChooseAppProps) {
   const { isOwner } = useMe()
   const ownerLabel = useOwnerLabel()
   if (apps.length === 0)
@@ -275,17 +269,23 @@ function ChooseApp({ apps, templates, value, onChange }: ChooseAppProps) {
     )
   const items = templates.map(({ id, owner }) => ({ value: `template ${id}`, label: ownerLabel(id, owner) }))
   const active = apps.filter(({ status }) => status === 'active')
+  const template = `template ${draft.template}`
+  const value = items.some(item => item.value === template) ? template : draft.app
+  // A copied job may have run a directory that was never pushed under its name.
+  const isListed = value === '' || value === template || active.some(({ id }) => id === value)
   return (
     <Select
       label="App or template"
       searchable
       data={[
         ...(items.length === 0 ? [] : [{ group: 'Templates', items }]),
-        { group: 'Apps', items: active.map(({ id, owner }) => ({ value: id, label: ownerLabel(id, owner) })) }
+        { group: 'Apps', items: active.map(({ id, owner }) => ({ value: id, label: ownerLabel(id, owner) })) },
+        ...(isListed ? [] : [{ value, label: value.startsWith('sha256:') ? 'The app of the earlier job' : value }])
       ]}
       value={value === '' ? null : value}
       onChange={onChange}
-      description={apps.find(({ id }) => id === value)?.description}
+      allowDeselect={false}
+      description={apps.find(({ id }) => id === draft.app)?.description}
       nothingFoundMessage="No such app"
     />
   )
@@ -308,6 +308,7 @@ function EngineChoice({ kind, engines, name, values, onChange }: EngineChoicePro
   const ownerLabel = useOwnerLabel()
   const fitting = engines.filter(({ type }) => type === kind)
   const chosen = fitting.find(({ id }) => id === name)
+  const options = fitting.map(({ id, owner }) => ({ value: id, label: ownerLabel(id, owner) }))
   return (
     <Stack gap="sm">
       <Select
@@ -315,7 +316,7 @@ function EngineChoice({ kind, engines, name, values, onChange }: EngineChoicePro
         description={chosen?.description}
         // Description last, so that the two selects line up.
         inputWrapperOrder={['label', 'input', 'description']}
-        data={fitting.map(({ id, owner }) => ({ value: id, label: ownerLabel(id, owner) }))}
+        data={chosen === undefined ? [...options, { value: name, label: name.slice(0, 40) }] : options}
         value={name}
         allowDeselect={false}
         onChange={next => onChange(next ?? 'passthrough', {})}

@@ -1,9 +1,17 @@
-import { useRef, useState } from 'react'
+import { useEffect, useRef, useState } from 'react'
+import type { JobOrigin } from '../../../api/routes/job-details.ts'
 import { type SentFile, sendFile } from '../../connection.ts'
 
+export interface NamedFile {
+  readonly name: string
+  readonly size: number
+}
+
 export interface SentFiles {
-  readonly files: readonly File[]
+  readonly files: readonly NamedFile[]
   readonly sent: readonly SentFile[]
+  /** a copied job's input, if neither the coordinator nor this tab still has it */
+  readonly lost: readonly NamedFile[]
   readonly isSending: boolean
   /** uploaded so far, out of `total` */
   readonly bytes: number
@@ -13,10 +21,16 @@ export interface SentFiles {
 }
 
 type Sending = Omit<SentFiles, 'choose'>
-const NOTHING: Sending = { files: [], sent: [], isSending: false, bytes: 0, total: 0 }
+const NOTHING: Sending = { files: [], sent: [], lost: [], isSending: false, bytes: 0, total: 0 }
 
-/** Uploads files as soon as they are chosen, so that the job can be estimated before it starts. */
-export function useSentFiles(): SentFiles {
+/** What this tab has uploaded, by hash. The coordinator deletes a job's input when the job completes. */
+const uploaded = new Map<string, File>()
+
+/**
+ * Uploads files as soon as they are chosen, so that the job can be estimated before it starts.
+ * @param earlier the input of the job that is copied
+ */
+export function useSentFiles(earlier: JobOrigin['files']): SentFiles {
   const [state, setState] = useState(NOTHING)
   const current = useRef<AbortController>(undefined)
   const choose = (files: readonly File[]): void => {
@@ -31,7 +45,9 @@ export function useSentFiles(): SentFiles {
       const sent: SentFile[] = []
       let before = 0
       for (const file of files) {
-        sent.push(await sendFile(file, bytes => change({ bytes: before + bytes }), sending.signal))
+        const stored = await sendFile(file, bytes => change({ bytes: before + bytes }), sending.signal)
+        uploaded.set(stored.sha256, file)
+        sent.push(stored)
         before += file.size
       }
       return sent
@@ -42,5 +58,17 @@ export function useSentFiles(): SentFiles {
       (error: unknown) => change({ ...NOTHING, error })
     )
   }
+  useEffect(() => {
+    const files = earlier.map(({ path, size }) => ({ name: path, size }))
+    const inTab = earlier.flatMap(({ path, sha256 }) => {
+      const file = uploaded.get(sha256)
+      return file === undefined ? [] : [new File([file], path)]
+    })
+    if (earlier.every(({ isStored }) => isStored))
+      setState({ ...NOTHING, files, sent: earlier.map(({ isStored: _, ...file }) => file) })
+    else if (inTab.length === earlier.length) choose(inTab)
+    else setState({ ...NOTHING, lost: files })
+    // only at the start: from then on, the input is the user's
+  }, [])
   return { ...state, choose }
 }

@@ -10,7 +10,7 @@ import { DataTable } from '../../parts/data-table.tsx'
 import { Panel } from '../../parts/shell.tsx'
 import { QueryView, MutedText } from '../../parts/states.tsx'
 import { byc, moment } from '../../format.ts'
-import { decimalText } from '../../number-text.ts'
+import { AMOUNT_RULES, decimalText } from '../../number-text.ts'
 import { NumberField } from '../../parts/number-field.tsx'
 import { Form } from '../../parts/form.tsx'
 
@@ -60,7 +60,15 @@ export function CouponsPanel() {
         <MutedText>A coupon gives new ByteChips to the first person who redeems it here.</MutedText>
         <Form onSend={make}>
           <Group align="flex-end">
-            <NumberField label="ByteChips" isRequired min={1} value={amount} onChange={setAmount} w={160} />
+            <NumberField
+              label="ByteChips"
+              isRequired
+              {...AMOUNT_RULES}
+              min={1}
+              value={amount}
+              onChange={setAmount}
+              w={160}
+            />
             <Button type="submit" variant="default">
               Create a coupon
             </Button>

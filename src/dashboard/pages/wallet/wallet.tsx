@@ -54,7 +54,7 @@ export function WalletPage() {
             {({ totalBalance, availableBalance }) => (
               <div className="figures">
                 <StatTile name="Balance">{byc(totalBalance)}</StatTile>
-                <StatTile name="Held for jobs">{byc(totalBalance - availableBalance)}</StatTile>
+                <StatTile name="Held for jobs">{byc((totalBalance - availableBalance).toFixed(9))}</StatTile>
                 <StatTile name="Cost this month">{byc(user?.spent[month] ?? 0)}</StatTile>
                 <StatTile name="Own machines">{byc(ownWork)}</StatTile>
               </div>
@@ -171,7 +171,7 @@ const TransactionTable = ({ moves }: { moves: readonly NetEntry[] }) =>
           title: 'Amount',
           isNumber: true,
           show: ({ amount, isSetAside }) =>
-            amount > 0 ? `+${byc(amount)}` : `${byc(-amount)}${isSetAside ? ' held' : ''}`
+            amount > 0 ? `+${byc(amount)}` : `−${byc(-amount)}${isSetAside ? ' held' : ''}`
         }
       ]}
     />

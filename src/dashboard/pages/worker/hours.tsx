@@ -4,19 +4,18 @@ import { WEEKDAYS } from '../../../model/owner-rules.ts'
 import { quotedForPasting } from '../../parts/command.tsx'
 import { PageHead, Panel } from '../../parts/shell.tsx'
 import { QueryView, MutedText } from '../../parts/states.tsx'
+import { useUnsavedQuestion } from '../../parts/unsaved.ts'
 import { saveOwnerSettings, type Schedule, useOwnerSettings } from './settings.ts'
+import { scheduleOfWeek, stateOfHour, type Week, weekByHours, weekOf, withHour } from './week.ts'
 
 const HOURS = Array.from({ length: 24 }, (_, hour) => hour)
-const WHOLE_HOURS = /^\d\d:00-\d\d:00$/
-type Week = readonly (readonly boolean[])[]
-
-const week = (isOn: (day: number, hour: number) => boolean): Week =>
-  WEEKDAYS.map((_, day) => HOURS.map(hour => isOn(day, hour)))
+/** Where the grid has a column for each day. */
+const NARROW = '(max-width: 760px)'
 
 const PATTERNS: Readonly<Record<string, Week>> = {
-  Always: week(() => true),
-  'At night': week((_, hour) => hour >= 22 || hour < 6),
-  'Nights and weekends': week((day, hour) => day >= 5 || hour >= 19 || hour < 7)
+  Always: weekByHours(() => true),
+  'At night': weekByHours((_, hour) => hour >= 22 || hour < 6),
+  'Nights and weekends': weekByHours((day, hour) => day >= 5 || hour >= 19 || hour < 7)
 }
 
 /** Editor for the worker's weekly schedule. */
@@ -44,23 +43,22 @@ export function WorkerHoursPage() {
 function Painter({ saved }: { saved: Schedule }) {
   const first = weekOf(saved)
   const timeZone = saved?.timeZone ?? 'local'
-  const partialSpan = Object.values(saved?.hours ?? {})
-    .flat()
-    .find(span => !WHOLE_HOURS.test(span))
   const [hours, setHours] = useState(first)
   /** the value painted while dragging */
   const [brush, setBrush] = useState<boolean>()
   const paint = (day: number, hour: number, isOn: boolean): void =>
-    setHours(before => before.map((row, i) => (i === day ? row.map((was, k) => (k === hour ? isOn : was)) : row)))
+    setHours(before => withHour(before, day, hour, isOn))
   const move = (event: React.KeyboardEvent, day: number, hour: number): void => {
-    const [down, right] = ARROWS[event.key] ?? []
+    const steps = ARROWS[event.key] ?? []
+    const [down, right] = matchMedia(NARROW).matches ? steps.toReversed() : steps
     if (down === undefined || right === undefined) return
     event.preventDefault()
     const next = `hour-${(day + down + 7) % 7}-${(hour + right + 24) % 24}`
     document.getElementById(next)?.focus()
   }
-  const isChanged = JSON.stringify(hours) !== JSON.stringify(first)
-  const isEmpty = !hours.flat().includes(true)
+  const isChanged = hours.some((isOn, minute) => isOn !== first[minute])
+  const isEmpty = !hours.includes(true)
+  useUnsavedQuestion(isChanged)
   return (
     <div onPointerUp={() => setBrush(undefined)} onPointerLeave={() => setBrush(undefined)}>
       <Group mb="md" gap="xs">
@@ -82,19 +80,25 @@ function Painter({ saved }: { saved: Schedule }) {
             {day.slice(0, 1).toUpperCase() + day.slice(1, 3)}
           </Text>,
           ...HOURS.map(hour => {
-            const isOn = hours[i]?.[hour] === true
+            const state = stateOfHour(hours, i, hour)
+            const isOn = state === true
             return (
               <button
                 key={`${day} ${hour}`}
                 id={`hour-${i}-${hour}`}
                 type="button"
                 tabIndex={i === 0 && hour === 0 ? 0 : -1}
-                aria-pressed={isOn}
+                aria-pressed={state}
                 aria-label={`${day} ${hour} to ${hour + 1}`}
                 onPointerDown={event => {
+                  // A finger may be about to scroll.
+                  if (event.pointerType === 'touch') return
                   event.currentTarget.releasePointerCapture(event.pointerId)
                   setBrush(!isOn)
                   paint(i, hour, !isOn)
+                }}
+                onPointerUp={event => {
+                  if (event.pointerType === 'touch') paint(i, hour, !isOn)
                 }}
                 onPointerEnter={() => {
                   if (brush !== undefined) paint(i, hour, brush)
@@ -112,22 +116,19 @@ function Painter({ saved }: { saved: Schedule }) {
       </div>
       <Group mt="lg">
         <Button
-          disabled={!isChanged || isEmpty || partialSpan !== undefined}
+          disabled={!isChanged || isEmpty}
           onClick={() => void saveOwnerSettings({ schedule: scheduleOfWeek(hours, timeZone) }, 'Schedule saved')}
         >
           Save schedule
         </Button>
         <MutedText>
-          {hours.flat().filter(Boolean).length} of 168 hours a week, in{' '}
+          {Number((hours.filter(Boolean).length / 60).toFixed(2))} of 168 hours a week, in{' '}
           {timeZone === 'local' ? 'the time zone of this machine' : timeZone}
         </MutedText>
       </Group>
       {isEmpty && <MutedText>Select at least one hour. To stop lending, pause the worker.</MutedText>}
-      {partialSpan !== undefined && (
-        <MutedText>
-          Your schedule has {partialSpan}, and this grid holds only whole hours. Change it with "nightshift config set
-          schedule".
-        </MutedText>
+      {WEEKDAYS.some((_, day) => HOURS.some(hour => stateOfHour(hours, day, hour) === 'mixed')) && (
+        <MutedText>A half-filled hour has minutes of its own. They stay unless you select that hour.</MutedText>
       )}
     </div>
   )
@@ -138,34 +139,4 @@ const ARROWS: Readonly<Record<string, readonly [down: number, right: number]>> =
   ArrowDown: [1, 0],
   ArrowLeft: [0, -1],
   ArrowRight: [0, 1]
-}
-
-/** Converts a schedule to an hourly grid. Partial hours count as whole ones. */
-export function weekOf(schedule: Schedule): Week {
-  if (schedule === null) return week(() => true)
-  const hours = WEEKDAYS.map(() => HOURS.map(() => false))
-  WEEKDAYS.forEach((day, i) => {
-    for (const span of schedule.hours[day] ?? []) {
-      const [from = 0, to = 24] = span.split('-').map(time => Number(time.slice(0, 2)) + Number(time.slice(3)) / 60)
-      // "22:00-06:00" ends on the next day
-      for (let hour = Math.floor(from); hour < (to > from ? to : to + 24); hour++) {
-        const row = hours[(i + Math.floor(hour / 24)) % 7]
-        if (row !== undefined) row[hour % 24] = true
-      }
-    }
-  })
-  return hours
-}
-
-/** Converts an hourly grid to a schedule; null means always. */
-export function scheduleOfWeek(hours: Week, timeZone = 'local'): Schedule {
-  if (hours.every(row => row.every(Boolean))) return null
-  const two = (hour: number): string => `${String(hour).padStart(2, '0')}:00`
-  const spansOf = (row: readonly boolean[]): string[] =>
-    row.flatMap((isOn, hour) => {
-      if (!isOn || row[hour - 1] === true) return []
-      const end = row.findIndex((it, later) => later > hour && !it)
-      return [`${two(hour)}-${two(end < 0 ? 24 : end)}`]
-    })
-  return { timeZone, hours: Object.fromEntries(WEEKDAYS.map((day, i) => [day, spansOf(hours[i] ?? [])])) }
 }

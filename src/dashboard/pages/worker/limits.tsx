@@ -7,6 +7,7 @@ import { Form, useFieldProblem } from '../../parts/form.tsx'
 import { NumberField } from '../../parts/number-field.tsx'
 import { PageHead, Panel } from '../../parts/shell.tsx'
 import { QueryView } from '../../parts/states.tsx'
+import { useUnsavedQuestion } from '../../parts/unsaved.ts'
 import { saveOwnerSettings, useOwnerSettings, withChange } from './settings.ts'
 
 /** Editor for the worker's resource limits and allowlists. */
@@ -37,6 +38,7 @@ export function WorkerLimitsPage({ status }: { status: WorkerStatus }) {
 /** @param labs the ids of the coordinators that this machine knows */
 function Limits({ rules, labs }: { rules: OwnerRules; labs: readonly string[] }) {
   const [changed, setChanged] = useState<OwnerSettings>({})
+  useUnsavedQuestion(Object.keys(changed).length > 0)
   const now = withChange(rules, changed)
   const change = (part: OwnerSettings): void => setChanged(withChange(changed, part))
   const save = async (): Promise<void> => {
