@@ -269,8 +269,8 @@ export const REASONS: Readonly<Record<ReasonCode, Explanation>> = {
   ],
   TIMEOUT: ['The app exceeded its timeout (default 300 s).', 'Give it more time with `job retry ID --task-timeout`.'],
   MEMORY_EXCEEDED: [
-    'The app exceeded 512 MiB or its larger `min_memory`. Or results were revoked because the coordinator ' +
-      'lacks the memory to arbitrate.',
+    'The app exceeded `--memory`, 512 MiB without a `min_memory`, or the most that this could grow to. Or results ' +
+      'were revoked because the coordinator lacks the memory to arbitrate.',
     'Run `job retry ID --memory`, raise `min_memory`, or use smaller chunks.'
   ],
   OUTPUT_EXCEEDED: [

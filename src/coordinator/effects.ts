@@ -75,6 +75,8 @@ export type CoordinatorEffect =
   | { readonly kind: 'stop'; readonly jobId: string }
   /** builds a finished job's receipt; `receipt-made` follows */
   | { readonly kind: 'make-receipt'; readonly jobId: string }
+  /** answered by an `update` with this limit */
+  | { readonly kind: 'grow-memory'; readonly jobId: string; readonly memoryMiB: number }
   /** garbage-collects unused uploads and the data of removed and finished jobs */
   | { readonly kind: 'tidy' }
   | {

@@ -145,6 +145,8 @@ export interface SettingsUpdate {
   readonly settings: JobSettings
   /** the stored task spec with these settings; absent until the job is partitioned */
   readonly task?: BlobRef | undefined
+  /** the coordinator raises the memory limit by itself; see memory-growth.ts */
+  readonly isGrowth?: true
 }
 
 /** A user's request about a job; by default that of its owner. */

@@ -17,6 +17,7 @@ import { abortJob, setState } from './job-end.ts'
 import { applySettings, checkSettings, discardBids, isComparisonChange, reuseRemedy } from './job-settings.ts'
 import { type Chunk, chunksAt, isJobRunning, type Job } from './job-state.ts'
 import { advanceJob, findJob, startJob } from './jobs.ts'
+import { isGrowthDue } from './memory-growth.ts'
 import { requeue, resetChunk } from './scheduling/attempts.ts'
 import { hitFormerLimit, taskHashOf } from './scheduling/task.ts'
 import { isJobPaused } from './scheduling/work-left.ts'
@@ -106,6 +107,7 @@ const ALLOWANCES: readonly string[] = ['taskTimeout', 'memoryMiB', 'retries']
 
 function updateJob(turn: Turn, job: Job, update: SettingsUpdate): readonly SettingChange[] {
   if (jobEnded(job.record.state) && acceptRulesLate(turn, job, update)) return []
+  if (update.isGrowth === true && !isGrowthDue(job, update)) return []
   requireUnfinished(job)
   checkSettings(turn, job, update)
   const changes = applySettings(turn, job, update)

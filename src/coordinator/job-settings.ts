@@ -108,8 +108,14 @@ export function checkSettings(turn: Turn, job: Job, { settings, task }: Settings
 }
 
 /** Applies what `checkSettings` has accepted, and returns what has changed. Open attempts keep their terms. */
-export function applySettings(turn: Turn, job: Job, { settings, task }: SettingsUpdate): readonly SettingChange[] {
+export function applySettings(turn: Turn, job: Job, update: SettingsUpdate): readonly SettingChange[] {
+  const { settings, task, isGrowth } = update
   const { record } = job
+  if (settings.memoryMiB !== undefined) {
+    if (isGrowth === true) record.hasGrownMemory = true
+    else delete record.hasGrownMemory
+    turn.saveJob(job)
+  }
   const changes = changesOf(record, settings)
   if (changes.length === 0) return changes
   const spec = specWithSettings(record.spec, settings)

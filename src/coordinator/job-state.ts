@@ -337,6 +337,8 @@ export interface JobRecord {
   doubted?: readonly string[]
   /** workers may know its audit draws: it continued in a ledger that was lost, or a receipt has disclosed its seed */
   areLotsKnown?: true
+  /** the coordinator has set its `memoryMiB`, which may therefore grow further */
+  hasGrownMemory?: true
   /** peak number of participating untrusted hosts */
   mostHosts?: number
   /** it has excluded more hosts than the collusion bound */

@@ -98,10 +98,14 @@ export const JOB_SETTINGS = {
     },
     traits: ['changeable', 'inheritable']
   },
-  /** default: the app's `min_memory`, and at least 512 */
+  /** default: the app's `min_memory`, and at least 512; see coordinator/memory-growth.ts */
   memoryMiB: {
     schema: Type.Optional(Type.Integer({ minimum: 512, maximum: 4_194_304 })),
-    flag: { usage: '--memory <size>', help: 'memory limit per task, like 3G', defaultText: "is the app's minimum" },
+    flag: {
+      usage: '--memory <size>',
+      help: 'memory limit per task, like 3G',
+      defaultText: "starts at the app's minimum"
+    },
     traits: ['changeable', 'revised']
   },
   allowPartial: {

@@ -3,7 +3,7 @@ import { findJob } from '../../src/coordinator/jobs.ts'
 import { specWithSettings } from '../../src/coordinator/job-settings.ts'
 import type { BackPayClaim } from '../../src/coordinator/state.ts'
 import { resultHash } from '../../src/model/files.ts'
-import { paidRead } from './jobs.ts'
+import { paidRead, taskRef } from './jobs.ts'
 import type { SimulatedNetwork } from './network.ts'
 import { fileOf } from './simulated-worker.ts'
 import { judgeResults, type ResultKind } from './verdicts.ts'
@@ -83,6 +83,17 @@ export class SimulatedCoordinatorIo {
         if (stored) this.#fetched.add(value)
         if (stored && this.#options.longTaskMs !== undefined) this.#prefetched.add(`${jobId}/${value}`)
         this.#network.onCoordinator({ kind: 'results-stored', jobId, chunk, value, stored, unavailableAt })
+      })
+    } else if (effect.kind === 'grow-memory') {
+      const { jobId, memoryMiB } = effect
+      this.#later(5, () => {
+        const { record } = findJob(this.#network.coordinator, jobId)
+        const task = taskRef({ ...record, spec: specWithSettings(record.spec, { memoryMiB }) }, record.chunkCount)
+        this.#network.onCoordinator({
+          kind: 'update',
+          jobId,
+          update: { settings: { memoryMiB }, task, isGrowth: true }
+        })
       })
     } else if (effect.kind === 'stop-fetch') {
       this.#stopped.set(`${effect.jobId}/${effect.chunk}/${effect.value}`, effect)

@@ -30,6 +30,8 @@ export interface WorkerBehaviour {
   readonly isLender?: boolean
   /** default 4 */
   readonly cores?: number
+  /** what it lends; default 8192 */
+  readonly memoryMiB?: number | undefined
   /** Returns wrong results, always or for selected tasks. */
   readonly lies?: boolean | ((task: SimulatedTask) => boolean)
   /** Its wrong results are just outside what the job accepts. */
@@ -96,7 +98,7 @@ export function newWorkerState(name: string, behaviour: WorkerBehaviour): Worker
       isolation: 'namespaces',
       operator: behaviour.operator ?? '',
       hardware,
-      memoryMiB: 8192,
+      memoryMiB: behaviour.memoryMiB ?? 8192,
       cores: hardware.cores,
       creditLimit: behaviour.isLender === true ? lenderCredit(behaviour.slots ?? 1) : BASE_CREDIT,
       numericClass: behaviour.numericClass ?? ''

@@ -27,6 +27,8 @@ import { acquireUserPermit } from './user-permits.ts'
 import { checkClaim, logIgnoredFiles } from './compare-results.ts'
 import { rest } from '../../util/time-slicing.ts'
 import { readConsumed } from './consumed-events.ts'
+import { GROWTH_USER } from '../memory-growth.ts'
+import { resolveSettings } from './submit.ts'
 import { lackedSpace } from './job-waits.ts'
 
 /** Concurrent steps per user and kind. Each holds data in memory while it waits for a slow server or a sandbox. */
@@ -148,6 +150,19 @@ export class EffectRunner {
             })
           },
           () => io.log.error({ attempt: attemptKey(effect.attempt) }, 'a reference run could not be started')
+        )
+      case 'grow-memory':
+        return this.#startStep(
+          effect.jobId,
+          async job => {
+            const update = {
+              ...(await resolveSettings(io, job, { memoryMiB: effect.memoryMiB })),
+              isGrowth: true
+            } as const
+            await io.request({ kind: 'update', jobId: effect.jobId, user: GROWTH_USER, update })
+          },
+          // the next task that runs out asks again
+          error => io.log.warn({ err: error, job: effect.jobId }, 'the memory limit was not raised')
         )
       case 'log-ignored-files':
         return this.#startStep(

@@ -171,6 +171,7 @@ const job = object({
   samples: optional(list(object({ size: number, audited: number, batches: number }))),
   doubted: optional(list(text)),
   areLotsKnown: flag,
+  hasGrownMemory: flag,
   mostHosts: optional(number),
   leftManyOut: flag,
   outputs: number,

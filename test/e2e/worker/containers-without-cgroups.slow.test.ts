@@ -108,7 +108,7 @@ it('says what is not limited, then runs an image and stops one that takes too mu
   expect(await readFile(machines.path('sum/sum'), 'utf8')).toBe('15\n')
 
   const hog = `awk 'BEGIN {s = "x"; while (length(s) < 500000000) s = s s; system("sleep 60")}'`
-  const { printed: submitted } = await job('run --detach', 'hog', hog, { min_memory: 0.125 })
+  const { printed: submitted } = await job('run --detach', 'hog', hog)
   const id = /\bj-\w{16}/.exec(submitted)?.[0]
   const tasks = `nightshift job tasks ${id} --output json`
   await untilPrinted(tasks, '"FAILED"')

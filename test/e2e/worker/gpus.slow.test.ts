@@ -1,6 +1,7 @@
-import { readdir, readFile, writeFile } from 'node:fs/promises'
+import { mkdir, readdir, readFile, writeFile } from 'node:fs/promises'
 import { processCmdline } from '../../../src/runtime/processes.ts'
 import { afterAll, beforeAll, expect, it } from 'vitest'
+import type { JobView } from '../../../src/model/job-view.ts'
 import { until } from '../../support/command.ts'
 import { SHOW_GPUS, StandInGpus } from '../../support/gpus.ts'
 import { UserMachines } from '../../support/user-machines.ts'
@@ -70,6 +71,21 @@ it('fails a job that needs more GPUs than any machine has', async () => {
   expect(code).not.toBe(0)
   expect(stdout).toBe('')
   expect(stderr).toMatch(/NS_E_NOT_PLACED/)
+})
+
+it("runs an app with the requirements of ByteNite's GPU app, which needs more than its min_memory", async () => {
+  const device_requirements = { min_memory: 0.5, gpu: ['NVIDIA A100-SXM4-40GB', 'NVIDIA GeForce RTX 4090'] }
+  const manifest = { name: 'large', version: '1.0', platform: 'host', entrypoint: 'main.sh', device_requirements }
+  const load = `perl -e '$weights = "x"; $weights x= 700e6; sleep 3'`
+  await mkdir(user.path('project/large/app'), { recursive: true })
+  await writeFile(user.path('project/large/manifest.json'), JSON.stringify(manifest))
+  await writeFile(user.path('project/large/app/main.sh'), `${load} && ls /dev/nvidia[0-9] >$TASK_RESULTS_DIR/device`)
+  const run = 'cp -r large mine && nightshift job run --app mine --input mine/manifest.json --out loaded'
+  expect(await user.output(`${run} >&2 && find loaded -name '*device' -exec cat {} +`, IN_PROJECT)).toBe(
+    '/dev/nvidia1\n'
+  )
+  const { jobs } = JSON.parse(await user.output('nightshift job list --output json')) as { jobs: JobView[] }
+  expect(jobs.find(({ app }) => app === 'large@1.0')?.settings?.memoryMiB).toBe(1024)
 })
 
 it('gives a host app its device and a driver that the linker finds', async () => {

@@ -43,6 +43,7 @@ import { attemptPolicy } from '../attempt-policy.ts'
 import { hitFormerLimit } from '../../scheduling/task.ts'
 import { noteEarlyFailure } from './early-failure.ts'
 import { noteAppFailure } from './exclusions.ts'
+import { growMemory } from '../../memory-growth.ts'
 import { awaitedFault } from '../../passing-faults.ts'
 
 interface Failure {
@@ -69,7 +70,8 @@ export function onTaskFailed(turn: Turn, worker: string, failure: Failure & Pick
 export function onFailed(turn: Turn, found: AttemptContext, failure: Failure): void {
   const { job, chunk, attempt } = found
   if (failure.usage !== undefined) attempt.usage = failure.usage
-  if (hitFormerLimit(job, attempt, failure.reason)) return endAttempt(turn, found, 'RECALLED', failure.reason)
+  if (hitFormerLimit(job, attempt, failure.reason) || growMemory(turn, found, failure.reason))
+    return endAttempt(turn, found, 'RECALLED', failure.reason)
   const fault = failure.failureClass === 'transport' ? awaitedFault(turn.state, job) : undefined
   if (fault !== undefined) return endAttempt(turn, found, 'RECALLED', fault)
   blame(turn, found, failure)
