@@ -40,7 +40,9 @@ class Machine:
         words = [str(word) for word in command]
         ended = subprocess.run(words, cwd=self.project, input=stdin, capture_output=True, text=True, timeout=TIMEOUT_S)
         if ended.returncode != 0:
-            raise RuntimeError(f"{words[-6:]} exited with {ended.returncode}: {ended.stdout[-500:]}{ended.stderr[-1800:]}")
+            raise RuntimeError(
+                f"{words[-6:]} exited with {ended.returncode}: {ended.stdout[-500:]}{ended.stderr[-1800:]}"
+            )
         return ended.stdout
 
     def nightshift(self, *args: object, stdin: str = "") -> str:
@@ -53,7 +55,10 @@ class Machine:
     def started(self, *args: object) -> Iterator[subprocess.Popen[bytes]]:
         """Runs a command of Nightshift in the background."""
         words = [*NIGHTSHIFT, *map(str, args)]
-        with (self.home / "background.log").open("w") as log, subprocess.Popen(words, cwd=self.project, stdout=log, stderr=log) as process:
+        with (
+            (self.home / "background.log").open("w") as log,
+            subprocess.Popen(words, cwd=self.project, stdout=log, stderr=log) as process,
+        ):
             try:
                 yield process
             finally:

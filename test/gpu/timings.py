@@ -26,7 +26,9 @@ def plain(machine: Machine) -> str:
 def ray(machine: Machine) -> str:
     prepare_ray(machine)
     directory = pictures_of(machine)
-    return rate(machine, lambda: machine.run("python3", "classify.py", machine.device, "ray", directory, chunk_size(machine)))
+    return rate(
+        machine, lambda: machine.run("python3", "classify.py", machine.device, "ray", directory, chunk_size(machine))
+    )
 
 
 def map_shares(machine: Machine) -> str:
@@ -104,7 +106,7 @@ def rate(machine: Machine, classify: Callable[[], str]) -> str:
 
 
 def pictures_of(machine: Machine) -> Path:
-    """JPEGs of 640 × 480 and about 100 KB, near ImageNet's mean. They are 256 pictures under many names."""
+    """JPEGs of 640 by 480 pixels and about 100 KB, near ImageNet's mean. They are 256 pictures under many names."""
     directory = machine.project / "pictures"
     if directory.exists():
         return directory

@@ -6,12 +6,14 @@ import { type GpuLease, GpuPool } from '../../src/runtime/gpus/pool.ts'
 import { createHostExecutor } from '../../src/runtime/host/host-executor.ts'
 import type { GpuRequest } from '../../src/model/gpu.ts'
 import { HOST_TAG } from '../../src/fs/scratch-directory.ts'
+import { Admission } from '../../src/worker/owner/admission.ts'
 import { folder } from '../support/folder.ts'
 import { gpuAccess, SHOW_GPUS, StandInGpus } from '../support/gpus.ts'
 import { hostTask, run } from './support/tasks.ts'
 
 describe('the GPU pool', () => {
   const GPUS = ['A100', 'A100', 'T4'].map((model, i) => ({ model, vramMiB: 0, access: gpuAccess(i) }))
+  const LENT = { tasks: 1, memoryMiB: 512, suspended: false, release: false }
   const { signal } = new AbortController()
   const indexes = (lease: GpuLease | undefined) => lease?.devices.map(({ index }) => index)
 
@@ -40,6 +42,17 @@ describe('the GPU pool', () => {
     expect(pool.isWantedBack).toBe(true)
     held?.release()
     expect([indexes(await command), pool.isWantedBack]).toEqual([[2], false])
+  })
+
+  it('tells warm processes when the owner wants the devices back', async () => {
+    const pool = new GpuPool(GPUS, await folder())
+    const admission = new Admission(1, LENT)
+    pool.isLent = () => admission.lendsGpus
+    const wanted = [{}, { gpus: false }, { suspended: true }].map(change => {
+      admission.set({ ...LENT, ...change })
+      return pool.isWantedBack
+    })
+    expect(wanted).toEqual([false, true, true])
   })
 
   it('rejects waiters when devices vanish, and remembers leases when they return', async () => {

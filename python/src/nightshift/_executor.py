@@ -100,7 +100,9 @@ class Executor(concurrent.futures.Executor):
         }
         self._progress = Progress(progress if callable(progress) else None) if progress else None
         spec = {field: value for field, value in options.items() if value is not None}
-        run = _runner.RunOptions(call_timeout, max_tasks_per_child, stores_results=name is not None, has_gpus=bool(gpus))
+        run = _runner.RunOptions(
+            call_timeout, max_tasks_per_child, stores_results=name is not None, has_gpus=bool(gpus)
+        )
         setup: Invocation | None = None if initializer is None else (initializer, tuple(initargs), {})
         self._dispatcher = Dispatcher(find_local(data_dir), Options(spec, run, retries, name, setup))
         weakref.finalize(self, self._dispatcher.close)

@@ -47,15 +47,19 @@ it('runs the commands with shares of a GPU on one device, and shows what they re
   expect(await user.output(script, IN_PROJECT)).toBe('0\n0\n')
 })
 
-it.each(['', '--isolated'])('ends a task of "map %s" with a GPU at a pause, and runs it again later', async option => {
+it.each([
+  ['', 'node pause', 'node resume'],
+  ['--isolated', 'node pause', 'node resume'],
+  ['--isolated', 'config set gpu never', 'config set gpu always']
+])('ends a task of "map %s" with a GPU at "%s", and runs it again later', async (option, stop, resume) => {
   const job = user.output(
     `nightshift map ${option} --gpus 0.5 'sleep 9{}.${process.pid} || true; echo done' ::: 9`,
     IN_PROJECT
   )
   await until(async () => (await sleepers()).length > 0)
-  await user.output('nightshift node pause')
+  await user.output(`nightshift ${stop}`)
   await until(async () => (await sleepers()).length === 0)
-  await user.output('nightshift node resume')
+  await user.output(`nightshift ${resume}`)
   await until(async () => (await sleepers()).length > 0)
   for (const pid of await sleepers()) process.kill(pid)
   expect(await job).toBe('done\n')
