@@ -37,6 +37,8 @@ def main() -> int:
                 except Exception:
                     failed.append(name)
                     print(f"FAILED   {name}: {traceback.format_exc(limit=-1)[-2500:]}")
+    for line in timings.goals():
+        print(line)
     print(f"failed: {', '.join(failed)}" if failed else "passed")
     return 1 if failed else 0
 

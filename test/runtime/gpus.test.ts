@@ -5,6 +5,8 @@ import { containerGpuLimits, engineGpuEdits } from '../../src/runtime/gpus/conta
 import { type GpuLease, GpuPool } from '../../src/runtime/gpus/pool.ts'
 import { createHostExecutor } from '../../src/runtime/host/host-executor.ts'
 import type { GpuRequest } from '../../src/model/gpu.ts'
+import type { Executor } from '../../src/model/task.ts'
+import { WarmPool } from '../../src/runtime/warm/warm-pool.ts'
 import { HOST_TAG } from '../../src/fs/scratch-directory.ts'
 import { Admission } from '../../src/worker/owner/admission.ts'
 import { folder } from '../support/folder.ts'
@@ -153,4 +155,25 @@ it.runIf(process.platform === 'linux')('gives a host app its own devices and no 
   expect([await output(1, allocate), await output(0, allocate)]).toEqual(['8\n0\n', '0\n0\n'])
   // CUDA names its threads this way
   expect(await output(1, 'printf cuda >/proc/self/task/$$/comm; cat /proc/$$/comm; ls /proc/1')).toBe('cuda\n')
+})
+
+it.runIf(process.platform === 'linux')('ends an idle warm app when the owner wants its GPU back', async () => {
+  const gpus = new GpuPool(await new StandInGpus(await folder()).probe(), await folder())
+  const executor = await createHostExecutor({ isolation: 'namespaces', slots: 1, gpus })
+  const warm = new WarmPool({
+    slots: 1,
+    memoryMiB: () => Infinity,
+    idleMs: Infinity,
+    isWanted: () => gpus.isWantedBack
+  })
+  onTestFinished(async () => await warm.close().then(async () => await executor.close()))
+  const script = `ready() { printf '\\036%s\\n' "$NIGHTSHIFT_WARM_TOKEN"; }
+    while ready && ready >&2 && read -r request <&3; do export $request; done 3<"$NIGHTSHIFT_WARM_DIR/requests"`
+  const host = { programs: [], pythonModules: [], network: 'none', gpus: ['share=0.5'] } as const
+  const pooled = { run: async (task, io) => await warm.run(executor, task, io) } as Executor
+  expect((await run(pooled, { ...hostTask(script), host, isWarm: true })).outcome.ok).toBe(true)
+  const all = gpus.acquire(2, new AbortController().signal)
+  expect(gpus.isContended).toBe(true)
+  gpus.isLent = () => false
+  expect((await all)?.devices).toHaveLength(2)
 })

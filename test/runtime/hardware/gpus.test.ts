@@ -51,6 +51,14 @@ it.each([
   expect(Object.keys(gpus[0]?.driverFiles ?? {})).not.toContain('lib/libcudart.so.12')
 })
 
+it('finds a driver that is only on the library path, and skips stubs', async () => {
+  remove('etc/cdi')
+  remove('sbin/ldconfig')
+  machine.write('stubs/libcuda.so.1', 'stub')
+  const gpus = await machine.probe({ LD_LIBRARY_PATH: `${machine.root}/stubs:${machine.root}/linked` })
+  expect(gpus.flatMap(({ access }) => access ?? []).map(driverOf)).toEqual(['linked-driver', 'linked-driver'])
+})
+
 it.each([
   ['dev/nvidia1', [1]],
   ['dev/nvidia-uvm', []],

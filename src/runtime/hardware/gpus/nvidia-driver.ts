@@ -61,15 +61,33 @@ export async function driverFromCdi({ mounts, hooks }: CdiDevice): Promise<Drive
 export async function driverFromLinkerCache(): Promise<DriverFiles> {
   const files: Record<string, string> = {}
   const listing = (await driverToolOutput(inGpuRoot('/sbin/ldconfig'), ['-p'])) ?? ''
-  for (const [, name = '', path = ''] of listing.matchAll(/^\s+(\S+) \([^)]*64[^)]*\) => (.+)$/gm)) {
+  const cached = Array.from(listing.matchAll(/^\s+(\S+) \([^)]*64[^)]*\) => (.+)$/gm), ([, name = '', path = '']) => ({
+    name,
+    path
+  }))
+  const hasDriver = cached.some(({ name, path }) => name === 'libcuda.so.1' && !path.includes('/stubs/'))
+  for (const { name, path } of hasDriver ? cached : await librariesOnSearchPath()) {
     const source = DRIVER_LIBRARY.test(name) && !path.includes('/stubs/') ? await resolved(path) : undefined
     if (source !== undefined) files[`lib/${name}`] ??= source
   }
-  const directories = (process.env['PATH'] ?? '').split(delimiter).filter(isAbsolute)
-  const smi = directories.map(directory => join(directory, 'nvidia-smi')).find(existsSync)
+  const smi = directoriesIn('PATH')
+    .map(directory => join(directory, 'nvidia-smi'))
+    .find(existsSync)
   if (smi !== undefined) files['bin/nvidia-smi'] = smi
   if (existsSync(WSL_DRIVER_STORE)) files[WSL_DRIVER_STORE] = WSL_DRIVER_STORE
   return files
+}
+
+/** Some clusters mount the driver into a pod without updating the linker's cache. */
+async function librariesOnSearchPath(): Promise<{ name: string; path: string }[]> {
+  const listings = directoriesIn('LD_LIBRARY_PATH').map(async directory =>
+    (await entriesOrNone(directory)).map(name => ({ name, path: join(directory, name) }))
+  )
+  return (await Promise.all(listings)).flat()
+}
+
+function directoriesIn(variable: string): string[] {
+  return (process.env[variable] ?? '').split(delimiter).filter(isAbsolute)
 }
 
 async function resolved(path: string): Promise<string | undefined> {
