@@ -149,6 +149,14 @@ export const ERRORS: Readonly<Record<ErrorCode, Explanation>> = {
     'The image is missing, misnamed, private, corrupt or for another architecture.',
     'Check its name, tag and [credentials](apps.md). Create archives with `docker save`.'
   ],
+  NS_E_ASSET: [
+    'The asset does not exist, is damaged, or a job still needs it; or a hub refuses the model.',
+    'See `asset list`. Pushing it again repairs it, and sends only what is missing. See [models](models.md).'
+  ],
+  NS_E_ASSET_PRIVATE: [
+    'Untrusted workers could run the job, and would get an asset that is not public.',
+    'Add `--share-assets`, or keep the job to your own machines with `--trust private`.'
+  ],
   NS_E_POOL: [
     "Slurm is missing or unreachable, or rejects a pool's options. The message quotes Slurm.",
     'Correct the options, or try again once `squeue` works. See [scaling](scaling.md#slurm).'

@@ -54,6 +54,8 @@ const DEFAULT_REMEDY = {
   NS_E_PROTOCOL: 'check that both peers run the same version of the software',
   NS_E_UNREACHABLE: 'check the address and the connection, then try again',
   NS_E_IMAGE: "check the image's name and tag, or the file it comes from",
+  NS_E_ASSET: '"nightshift asset list" shows your assets, and "nightshift asset push" adds one',
+  NS_E_ASSET_PRIVATE: 'add --share-assets if untrusted workers may get it, or else --trust private',
   NS_E_CLUSTER: 'see "nightshift status", and the logs of its nodes in its directory',
   NS_E_POOL: 'correct the options, and run this in a shell where sbatch works, such as on a login node',
   NS_E_JOIN: 'ask for another code on the machine that you want to join: "nightshift join --new" prints it there',

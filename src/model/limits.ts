@@ -56,6 +56,24 @@ export const LIMITS = {
   consumedResults: 10_000,
   /** Directories | task input or job output | `NS_E_TOO_LARGE` */
   directories: 1_000_000,
+  /** Size of an asset | version | `NS_E_TOO_LARGE` */
+  assetBytes: 256 * 1024 ** 3,
+  /** Files of an asset | version | `NS_E_TOO_LARGE` */
+  assetFiles: 10_000,
+  /** Listing of an asset, with its paths and hashes | version | `NS_E_TOO_LARGE` */
+  assetListingBytes: 8 * 1024 ** 2,
+  /** Assets | app | Rejected */
+  assetsPerApp: 16,
+  /** Versions of assets, including unfinished pushes | user | `NS_E_TOO_LARGE` */
+  assetVersions: 1000,
+  /** Listings of all versions | user | `NS_E_TOO_LARGE` */
+  userListingBytes: 64 * 1024 ** 2,
+  /** Idle time of a version that has no name, or whose name has moved on | coordinator | Deleted */
+  unnamedAssetIdleMs: 86_400_000,
+  /** Idle time of a layer, or of the models that a script has made | build cache | Deleted */
+  buildCacheIdleMs: 30 * 86_400_000,
+  /** Idle time of an asset or an image | worker | Deleted */
+  workerAssetIdleMs: 7 * 86_400_000,
   /** Task specification | task | `NS_E_TOO_LARGE` */
   specBytes: 4 * 1024 * 1024,
   /** Path in an app, input or result | file | Rejected */
