@@ -15,6 +15,10 @@ import { type ManifestDocument, manifestFor, MAX_DOCUMENT_BYTES, parseDocument }
 import { formatReference, type ImageReference } from './references.ts'
 import { DOWNLOAD_CAP } from '../../util/limits/bandwidth.ts'
 import { tryParseJson } from '../../util/json.ts'
+import type { ByteRange } from '../../model/block.ts'
+import type { RangeReader } from '../../model/task.ts'
+import { type Backoff, backoff } from '../../util/backoff.ts'
+import { skipBytes } from '../../util/skip-bytes.ts'
 
 export class RateLimited extends NightshiftError {}
 
@@ -33,6 +37,7 @@ interface ResolvedManifest extends ManifestDocument {
 interface RegistryRequest {
   readonly method: string
   readonly authorization: string | undefined
+  readonly range?: string | undefined
 }
 
 const ACCEPT = [
@@ -139,20 +144,44 @@ export class RegistryClient {
     throw new NightshiftError('NS_E_IMAGE', `the index of the image ${full} is nested too deep`)
   }
 
-  /** Fetches a blob. The caller must check its bytes. */
-  async blob({ repository }: ImageReference, digest: string, signal: AbortSignal): Promise<AsyncIterable<Uint8Array>> {
-    return bodyOf(await this.#get(repository, `${repository}/blobs/${digest}`, signal), signal)
+  /** Fetches a blob, and goes on where it was after a lost connection. The caller must check its bytes. */
+  async blob(reference: ImageReference, digest: string, signal: AbortSignal): Promise<AsyncIterable<Uint8Array>> {
+    const open = async (start: number): Promise<AsyncIterable<Uint8Array>> =>
+      await this.#blobFrom(reference, digest, signal, start === 0 ? undefined : { start })
+    return resuming(await open(0), open, signal)
   }
 
-  async #get(repository: string, path: string, signal: AbortSignal, method = 'GET'): Promise<Response> {
+  /** Reads ranges of a blob, with one try each. The caller must check the bytes. */
+  rangeReader(reference: ImageReference, digest: string): RangeReader {
+    const open = this.#blobFrom.bind(this, reference, digest)
+    return async function* (start, end, { signal, progress }) {
+      yield* await open(signal, { start, end }, progress)
+    }
+  }
+
+  async #blobFrom(
+    { repository }: ImageReference,
+    digest: string,
+    signal: AbortSignal,
+    part?: ByteRange,
+    onProgress?: () => void
+  ): Promise<AsyncIterable<Uint8Array>> {
+    const { start = 0, end } = part ?? {}
+    const range = part && `bytes=${start}-${end === undefined ? '' : end - 1}`
+    const response = await this.#get(repository, `${repository}/blobs/${digest}`, signal, 'GET', range)
+    // a registry may ignore the range
+    return skipBytes(bodyOf(response, signal, onProgress), response.status === 206 ? 0 : start)
+  }
+
+  async #get(repository: string, path: string, signal: AbortSignal, method = 'GET', range?: string): Promise<Response> {
     const url = this.#base + path
-    let response = await this.#fetch(url, { method, authorization: this.#authorization.get(repository) }, signal)
+    let response = await this.#fetch(url, { method, range, authorization: this.#authorization.get(repository) }, signal)
     if (response.status === 401) {
       const challenge = response.headers.get('www-authenticate') ?? ''
       await response.body?.cancel()
       const authorization = await this.#authorize(challenge, repository, signal)
       this.#authorization.set(repository, authorization)
-      response = await this.#fetch(url, { method, authorization }, signal)
+      response = await this.#fetch(url, { method, range, authorization }, signal)
     }
     if (response.ok) return response
     await response.body?.cancel()
@@ -251,14 +280,15 @@ export class RegistryClient {
   }
 
   /** Follows redirects manually, checking each target to prevent SSRF. */
-  async #follow(start: string, { method, authorization }: RegistryRequest, signal: AbortSignal): Promise<Response> {
+  async #follow(start: string, request: RegistryRequest, signal: AbortSignal): Promise<Response> {
+    const { method, authorization, range } = request
     let url = new URL(start)
     for (let left = MAX_REDIRECTS; left > 0; left--) {
       if (url.origin !== new URL(this.#base).origin) await this.#checkAddress(url)
       requireSpareFiles()
       const isFirstHost = url.origin === new URL(start).origin
       const response = await fetch(url, {
-        headers: { accept: ACCEPT, ...(authorization === undefined || !isFirstHost ? {} : { authorization }) },
+        headers: { accept: ACCEPT, ...(range && { range }), ...(authorization && isFirstHost && { authorization }) },
         method,
         redirect: 'manual',
         // Missing from the DOM fetch types.
@@ -338,12 +368,40 @@ export function registryTraffic(): number {
   return received
 }
 
-async function* bodyOf({ body }: Response, signal: AbortSignal): AsyncGenerator<Uint8Array> {
+/** Tries in a row that may bring no byte. */
+const MAX_BLOB_TRIES = 5
+const BLOB_BACKOFF: Backoff = { firstMs: 250, maxMs: 8000 }
+/** Bounds the requests to a registry that drops each connection after a few bytes. */
+const MAX_RESUMPTIONS = 200
+
+async function* resuming(
+  first: AsyncIterable<Uint8Array>,
+  open: (start: number) => Promise<AsyncIterable<Uint8Array>>,
+  signal: AbortSignal
+): AsyncGenerator<Uint8Array> {
+  let [offset, failures] = [0, 0]
+  for (let requests = 0; ; requests++) {
+    try {
+      for await (const bytes of requests === 0 ? first : await open(offset)) {
+        offset += bytes.length
+        failures = 0
+        yield bytes
+      }
+      return
+    } catch (error) {
+      const isLost = error instanceof NightshiftError && error.code === 'NS_E_UNREACHABLE'
+      if (!isLost || ++failures >= MAX_BLOB_TRIES || requests >= MAX_RESUMPTIONS) throw error
+      await sleep(backoff(BLOB_BACKOFF, failures, Math.random()), undefined, { signal })
+    }
+  }
+}
+
+async function* bodyOf({ body }: Response, signal: AbortSignal, onProgress?: () => void): AsyncGenerator<Uint8Array> {
   if (body === null) throw new NightshiftError('NS_E_UNREACHABLE', 'the registry sent an empty response')
   try {
     for await (const bytes of body as unknown as AsyncIterable<Uint8Array>) {
       received += bytes.byteLength
-      if (DOWNLOAD_CAP.isSet) await DOWNLOAD_CAP.take(bytes.byteLength, signal)
+      if (DOWNLOAD_CAP.isSet) await DOWNLOAD_CAP.take(bytes.byteLength, signal, onProgress)
       yield bytes
       // If aborted after the last bytes, `fetch` can hang.
       signal.throwIfAborted()
