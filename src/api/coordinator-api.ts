@@ -53,6 +53,7 @@ import { tolerantInput, unknownFields } from './tolerant-input.ts'
 import { queueRequests } from './user-queues.ts'
 import { pageSettingsRoutes } from './routes/page.ts'
 import { openJobRoutes } from './routes/open-jobs.ts'
+import { assetRoutes } from './routes/assets.ts'
 
 declare module 'fastify' {
   interface FastifyRequest {
@@ -96,7 +97,7 @@ const ROUTES: Readonly<Record<string, readonly Group[]>> = {
   ],
   customer: COMPUTING,
   auth: [['account', accountRoutes, invitationRoutes, pageSettingsRoutes]],
-  dev: [['blocks', blockRoutes, imageRoutes]],
+  dev: [['blocks', blockRoutes, imageRoutes, assetRoutes]],
   wallet: [['wallet', walletRoutes, ledgerRoutes]]
 }
 

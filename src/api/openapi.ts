@@ -65,7 +65,7 @@ export const OPENAPI_DOCUMENT = {
     { name: 'data', description: 'Data sources, uploads and results' },
     { name: 'machines', description: 'The coordinator and its workers' },
     { name: 'account', description: 'Users, API keys, access tokens, secrets' },
-    { name: 'blocks', description: 'Apps, engines, templates and images' },
+    { name: 'blocks', description: 'Apps, engines, templates, images and assets' },
     { name: 'wallet', description: 'Balances, transactions and coupons' }
   ]
 }

@@ -14,6 +14,7 @@ import { type CommandOptions, EXIT, type OutCommand, printResult, printRows, sav
 import { formatBytes } from '../util/format.ts'
 import { withByteProgress } from './progress.ts'
 import { openChecked } from '../fs/read-file.ts'
+import { uploadArchive } from '../sdk/assets/upload-image.ts'
 
 export function define(image: Command, run: Run): void {
   const command = coordinatorCommands(image)
@@ -55,13 +56,19 @@ async function importImage(file: string, command: CommandOptions & { readonly na
   const client = await findCoordinator(command.data)
   const bytes = file === '-' ? undefined : await sizeOf(file)
   const query = `?name=${encodeURIComponent(command.name)}`
-  // Every user of the coordinator can read the image, and one of them may have planted a symlink at this path.
-  const data = file === '-' ? process.stdin : (await openChecked(file)).createReadStream()
-  const image = await withByteProgress(
-    'importing the image',
-    bytes,
-    async counter => await client.putStream<ImageView>(`/v1/dev/images${query}`, counter.count(data))
-  )
+  const stream = async (): Promise<ImageView> => {
+    // Every user of the coordinator can read the image, and one of them may have planted a symlink at this path.
+    const data = file === '-' ? process.stdin : (await openChecked(file)).createReadStream()
+    return await withByteProgress(
+      'importing the image',
+      bytes,
+      async counter => await client.putStream<ImageView>(`/v1/dev/images${query}`, counter.count(data))
+    )
+  }
+  // On this machine, sending the layers costs less than finding out which are there.
+  const isInPieces = client.isElsewhere && file !== '-' && (await stat(file)).isFile()
+  const upload = { name: command.name, frontend: TERMINAL, signal: new AbortController().signal }
+  const image = isInPieces ? await uploadArchive(client, file, upload) : await stream()
   const { differences } = await client.get<{ readonly differences: readonly string[] }>(
     `/v1/dev/images/differences${query}`
   )
@@ -86,7 +93,7 @@ async function build(dir: string, command: OutCommand & { readonly name?: string
   try {
     const { id, bytes, archive } = await makeImage(name, recipe, leaving.signal)
     if (command.out !== undefined) {
-      await saveOrPrint(command.out, async () => archive(name, leaving.signal))
+      await saveOrPrint(command.out, async () => archive(name, leaving.signal, true))
       if (command.out !== '-')
         printResult(command.output, { name, id, bytes, out: command.out }, `${name} is in ${command.out}`)
       return EXIT.done

@@ -33,6 +33,7 @@ const COMMANDS: Readonly<Record<string, readonly [description: string, load: () 
   engine: ['create, test and push partitioners and assemblers', async () => await import('./app/app.ts')],
   example: ['list and run example workloads', async () => await import('./example/example.ts')],
   image: ['manage container images', async () => await import('./image.ts')],
+  asset: ["manage assets, such as a model's weights", async () => await import('./asset.ts')],
   node: ['inspect and control workers', async () => await import('./node/node.ts')],
   config: ["configure the worker's limits and schedule", async () => await import('./node/config.ts')],
   service: ['run a node as a systemd user unit or launchd agent', async () => await import('./service.ts')],

@@ -131,6 +131,11 @@ function jobLines(
       (statement.released === undefined ? '' : `${statement.released} more were consumed and released; `) +
       `${attestations} attestations hold`,
     apps.length > 1 && `  apps        ${apps.map(appText).join(', ')}`,
+    ...apps.flatMap(({ assets = {} }, place) =>
+      Object.entries(assets).map(
+        ([slot, version]) => `  asset       ${slot} is sha256:${version} in ${counted(decidedBy[place] ?? 0, 'chunk')}`
+      )
+    ),
     ...[...reusedFrom].map(([job, count]) => `  reused      ${counted(count, 'result')} of job ${job}`),
     `  paid        ${formatByc(BigInt(statement.paid))} BYC to ${counted(paidWorkers, 'worker')}; ` +
       counted(statement.executions, 'execution'),

@@ -6,13 +6,14 @@ import { LIMITS } from '../model/limits.ts'
 import { imageBytes, nodeArch, type RequirementsView } from '../model/machine.ts'
 import type { BlobRef } from '../model/services.ts'
 import { appClass } from '../verification/worker-reputation.ts'
-import { appLimits } from './scheduling/task.ts'
+import { appLimits, assetsOf } from './scheduling/task.ts'
 import { type Chunk, type Job, type JobRecord, takesChunks } from './job-state.ts'
 import { JOB_SPECS, LOOSE, TASK_SPECS } from './tables.ts'
 import type { Turn } from './turn.ts'
 import type { Block, Manifest } from '../model/block.ts'
 import { jobEnded } from '../model/states.ts'
 import { closeAdoption, openAttempts } from './attempt.ts'
+import { assetVersions } from '../model/asset.ts'
 
 export interface ReplacementApp extends EarlierApp {
   /** its task spec; absent until the job is partitioned */
@@ -73,7 +74,7 @@ export function requireSameTerms({ id, spec }: JobRecord, { manifest }: Block): 
     })
 }
 
-const PROGRAM_FIELDS = ['name', 'version', 'description', 'entrypoint', 'container']
+const PROGRAM_FIELDS = ['name', 'version', 'description', 'entrypoint', 'container', 'assets']
 
 /** Call before each run. A chunk keeps its app while it has work that a run could check or continue. */
 export function useCurrentApp({ record }: Job, chunk: Chunk): void {
@@ -84,8 +85,9 @@ export function useCurrentApp({ record }: Job, chunk: Chunk): void {
   delete chunk.verdicts
 }
 
-export function appLabel({ manifest, hash }: Block): string {
-  return `${manifest.name}@${manifest.version} (${hash.slice(0, 8)})`
+export function appLabel({ manifest, hash, assets }: Block): string {
+  const versions = assetVersions(assets).map(([slot, version]) => `${slot} ${version.slice(0, 8)}`)
+  return `${manifest.name}@${manifest.version} (${[hash.slice(0, 8), ...versions].join(', ')})`
 }
 
 export function adoptApp(turn: Turn, job: Job, spec: JobSpec, task: BlobRef | undefined): void {
@@ -122,7 +124,9 @@ function appOf({ app, params, images }: JobSpec): EarlierApp {
 
 export function appTerms(record: JobRecord): Pick<Job, 'needs' | 'appClass'> {
   const { app, images } = record.spec
-  return { needs: requirements(record), appClass: appClass(app, images?.[app.hash]?.config.sha256, record.spec.config) }
+  // an asset can hold code, like an image
+  const runsOn = [images?.[app.hash]?.config.sha256 ?? '', ...assetVersions(assetsOf(app, images))].join()
+  return { needs: requirements(record), appClass: appClass(app, runsOn, record.spec.config) }
 }
 
 function requirements(record: JobRecord): RequirementsView {

@@ -22,6 +22,7 @@ import type { DirectView } from '../model/direct.ts'
 import type { CoverageKind } from '../model/coverage.ts'
 import type { AcceptedDifference, CompareRule, Difference, Dispute } from '../model/comparison.ts'
 import type { Samples } from '../verification/sample-bound.ts'
+import type { BoundedMap } from '../util/bounded-map.ts'
 
 export interface Chunk {
   readonly index: number
@@ -503,6 +504,10 @@ export interface Job {
 
 /** What a job knows about its workers and its checks in progress. It ends with the job. */
 export interface LiveState {
+  /** workers whose tasks wait for the job's image or assets */
+  downloaders?: Set<string>
+  /** the app class whose assets each worker has said that it holds */
+  assetHolders?: BoundedMap<string, string>
   // market
   round?: Round
   /** see scheduling/late-bids.ts */

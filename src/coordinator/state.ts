@@ -20,6 +20,7 @@ import type { PublicNames } from '../model/lab-page.ts'
 import type { JobSettings } from '../model/job.ts'
 import type { AttemptId } from '../model/task.ts'
 import type { OpenInvitation, RefusedMachine } from '../model/admission.ts'
+import type { Download } from '../model/download.ts'
 
 /** A worker as the coordinator sees it. */
 export interface WorkerView {
@@ -39,6 +40,8 @@ export interface WorkerView {
   rejection?: Reason
   readonly inFlight: InFlight
   loadSamples?: LoadSample[]
+  /** what its tasks waited for at its last heartbeat */
+  downloads?: { readonly at: number; readonly list: readonly ReportedDownload[] } | undefined
   /** smoothed overhead of a lease beyond the work itself */
   overheadMs: number
   /** smoothed round trip of lease and commit; 0 if unknown */
@@ -55,6 +58,12 @@ export interface WorkerView {
   handshakeAt?: number
   /** when it was last sent receipts */
   receiptsSentAt?: number
+}
+
+interface ReportedDownload extends Download {
+  readonly jobId: string
+  readonly id: string
+  readonly bytesPerSecond: number
 }
 
 /** What is remembered of an offline machine. */

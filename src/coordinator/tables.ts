@@ -9,6 +9,7 @@ import type { WorkerReputation } from '../verification/worker-reputation.ts'
 import { type Attempt, listSize } from './attempt.ts'
 import type { Chunk, JobRecord } from './job-state.ts'
 import type { BackPayClaim, Donation, Incident, KnownMachine, Spending } from './state.ts'
+import type { AssetRef } from '../model/asset.ts'
 
 // Everything a coordinator stores, except the ledger, which has its own keys (ledger/ledger.ts).
 
@@ -37,6 +38,24 @@ export const OWN_WORK = stored('own-work').collection<{ readonly worker: string;
 export const JOB_SPECS = stored('spec').collection<JobSpec>()
 /** by job */
 export const TASK_SPECS = stored('task').collection<BlobRef>()
+
+/** One version of one user's asset, under one name. */
+export interface AssetRecord {
+  readonly user: string
+  readonly name?: string
+  readonly ref: AssetRef
+  /** what it was pushed from */
+  readonly source: string
+  readonly isPublic?: true
+  /** its name now means a later version */
+  readonly isReplaced?: true
+  readonly pushedAt: number
+  /** the hub's hash of each file, so that another revision downloads only what has changed */
+  readonly hubHashes?: readonly (readonly [path: string, hash: string])[]
+}
+/** by user, name and version */
+export const ASSETS = stored('asset').collection<AssetRecord>()
+
 /** output lists: the first page by job, later pages by job and offset */
 export const OUTPUTS = stored('outputs').collection<readonly JobOutputFile[]>()
 

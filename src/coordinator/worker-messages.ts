@@ -16,6 +16,7 @@ import { noteReturnedLease } from './ephemeral.ts'
 import { onOffer } from './workers.ts'
 import { onCheckpoint, onRollback } from './checkpoints.ts'
 import { adopt } from './scheduling/adoption.ts'
+import { recordDownloads } from './reports/downloads.ts'
 
 export function handleWorkerMessage(turn: Turn, peer: string, message: Message): void {
   const { state } = turn
@@ -45,6 +46,7 @@ export function handleWorkerMessage(turn: Turn, peer: string, message: Message):
   } else if (message.heartbeat !== undefined) {
     onHeartbeat(turn, peer, message.heartbeat)
     recordLoad(worker, message.heartbeat, turn.now)
+    recordDownloads(turn, worker, message.heartbeat)
     resendOverdueReceipts(turn, worker)
   } else if (message.resume !== undefined) {
     delete worker.rejection

@@ -5,6 +5,7 @@ import { Choice, type FileRef } from './files.ts'
 import { GpuAmount } from './gpu.ts'
 import { LIMITS } from './limits.ts'
 import { MIB } from './units.ts'
+import type { PinnedAssets } from './asset.ts'
 
 export type BlockKind = 'app' | 'partitioner' | 'assembler'
 export const PLATFORMS = ['docker', 'wasm', 'python-wasm', 'host'] as const
@@ -112,6 +113,8 @@ export const ManifestSchema = Type.Object(
     check: Type.Optional(Type.Unknown()),
     /** file of a `self-checked` app that checks one result of a chunk */
     checker: Type.Optional(Type.String({ minLength: 1, maxLength: 255 })),
+    /** names of assets, by slot; see `assetsNamedBy` */
+    assets: Type.Optional(Type.Unknown()),
     /** see checker-config.ts */
     checker_config: Type.Optional(Type.Unknown())
   },
@@ -131,6 +134,8 @@ export interface Block {
   readonly paramsSchema?: Readonly<Record<string, unknown>>
   /** in a job of the coordinator's owner: it runs in a container, and only other users have pushed it */
   readonly isMembersContainer?: true
+  /** in a job: the versions of its assets */
+  readonly assets?: PinnedAssets
   /** only in stored jobs; nothing reads it */
   readonly imageOverrides?: readonly string[]
 }

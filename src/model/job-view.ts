@@ -13,6 +13,7 @@ import type { Reason } from './reasons.ts'
 import type { ReuseView } from './reuse.ts'
 import type { BlobRef } from './services.ts'
 import { JOB_STATES, type JobState } from './states.ts'
+import type { JobDownload } from './download.ts'
 
 const text = (description: string) => Type.String({ description })
 const count = (description: string) => Type.Integer({ description })
@@ -119,6 +120,12 @@ export const JobViewSchema = Type.Object({
   rate: number('recently decided chunks per second'),
   etaMs: Type.Optional(number('time until the last result, rounded up; absent while it is not known')),
   step: Type.Optional(Step),
+  downloads: Type.Optional(list(part<JobDownload>('a download'), 'the images and assets that workers are fetching')),
+  assets: Type.Optional(
+    Type.Record(Type.String(), Type.Object({ label: Type.String(), version: Type.String(), bytes: Type.Integer() }), {
+      description: 'the versions that its app has, by slot'
+    })
+  ),
   cost: text('ByteChips spent and owed so far'),
   ownWork: text("nominal price of own workers' free work, in ByteChips"),
   budget: Type.String(),

@@ -7,11 +7,15 @@ import type { Advice, Reason } from './reasons.ts'
 import type { BlobRef } from './services.ts'
 import type { JobState } from './states.ts'
 import { type CHANGEABLE_SETTINGS, type JobConfig, JobConfigSchema, type REVISED_SETTINGS } from './job-settings.ts'
+import { ASSET_REQUEST, type AssetRequest } from './asset.ts'
 
 export type JobSettings = Partial<Pick<JobConfig, (typeof CHANGEABLE_SETTINGS)[number]>>
 
-/** `app` runs the chunks that have not begun. */
-export type JobUpdate = JobSettings & { readonly app?: string }
+/** What runs the chunks that have not begun. */
+export interface AppChange extends AssetRequest {
+  readonly app?: string | undefined
+}
+export type JobUpdate = JobSettings & AppChange
 
 /** Settings that a job had until a user changed them. */
 export interface Revision extends Pick<JobConfig, (typeof REVISED_SETTINGS)[number]> {
@@ -50,6 +54,7 @@ export const SubmissionSchema = Type.Object(
     inputFrom: Type.Optional(JobName),
     /** an ended job of the same user, whose results are taken over where they still hold */
     resultsFrom: Type.Optional(JobName),
+    ...ASSET_REQUEST,
     config: JobConfigSchema
   },
   closed

@@ -5,6 +5,7 @@ import { closed, Sha256 } from './files.ts'
 import type { ToolNeeds } from './machine-tools.ts'
 import type { Reason } from './reasons.ts'
 import type { GpuAccess } from './gpu.ts'
+import { AssetRefSchema, ListingRefSchema } from './asset.ts'
 
 export interface Gpu {
   readonly model: string
@@ -148,7 +149,12 @@ export interface RequirementsView extends ToolNeeds {
 
 /** An image blob as a registry serves it. */
 const ImagePartSchema = Type.Object(
-  { sha256: Sha256, size: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }) },
+  {
+    sha256: Sha256,
+    size: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }),
+    /** of its pieces, in a job; a small part travels whole */
+    listing: Type.Optional(ListingRefSchema)
+  },
   closed
 )
 
@@ -176,6 +182,8 @@ export const ImageSchema = Type.Object(
     registry: Type.Optional(Type.Boolean()),
     /** a lower bound of its unpacked size, where the coordinator has measured it */
     unpackedBytes: Type.Optional(Type.Integer({ minimum: 0 })),
+    /** the `models` of its recipe, which its symlink /models leads to */
+    models: Type.Optional(AssetRefSchema),
     /** the same image for other architectures */
     variants: Type.Optional(Type.Array(ImageVariantSchema, { minItems: 1, maxItems: 8 }))
   },

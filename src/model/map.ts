@@ -34,6 +34,12 @@ export const MapParametersSchema = Type.Object(
     isolated: Flag('run as a stored job, with only the named files'),
     resume: Type.Optional(Choice(['ended', 'succeeded'])),
     image: Type.Optional(Type.String({ minLength: 1 })),
+    assets: Type.Optional(
+      Type.Record(Type.String(), Type.String({ minLength: 1 }), {
+        description: 'by directory below ASSETS_DIR: a name or a source'
+      })
+    ),
+    shareAssets: Flag('untrusted workers may get assets that are not public'),
     trust: Type.Optional(Choice(['open', 'verified', 'private', 'local'])),
     jobs: Type.Optional(Type.Integer({ minimum: 1, maximum: LIMITS.parallelCommands })),
     tries: Type.Optional(Type.Integer({ minimum: 1, maximum: 100 })),

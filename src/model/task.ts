@@ -8,6 +8,7 @@ import { type Image, type ImagePart, ImageSchema, type Isolation } from './machi
 import type { MachineTools, ToolNeeds } from './machine-tools.ts'
 import type { FileContent } from './services.ts'
 import type { GpuRequest } from './gpu.ts'
+import { PinnedAssetsSchema } from './asset.ts'
 
 /** Minimum memory limit of an app. Its interpreter can use as much again. */
 export const MIN_APP_MEMORY_MIB = 512
@@ -64,6 +65,8 @@ export interface Task {
   readonly extraFiles?: Readonly<Record<string, InputFile>>
   /** extra read-only directories, by variable name */
   readonly extraInputs?: Readonly<Record<string, readonly InputFile[]>>
+  /** On host and docker: the files of `ASSETS_DIR`. Tasks with the same key share that directory. */
+  readonly assets?: { readonly key: string; readonly files: readonly InputFile[] } | undefined
   readonly limits: Limits
   /** a persistent `USER_CACHE_DIR`, shared by tasks with the same key; default: a temporary one */
   readonly userCache?: { readonly key: string; readonly acquire: () => Promise<OpenUserCache> }
@@ -180,9 +183,20 @@ export interface TaskIo {
   readonly onLog?: (stream: LogStream, text: string) => void
   /** called once for each result file, ordered by path, after the app exited with 0 */
   readonly collect: (file: OutputFile) => Promise<void>
-  /** fetches a piece of the task's image from the coordinator, verified */
-  readonly imagePart?: (part: ImagePart, signal: AbortSignal) => Promise<AsyncIterable<Uint8Array>>
+  /** fetches a part of the task's image, verified: from `origin` as far as that works, or from the coordinator */
+  readonly imagePart?: (
+    part: ImagePart,
+    signal: AbortSignal,
+    origin?: RangeReader
+  ) => Promise<AsyncIterable<Uint8Array>>
 }
+
+/** Reads the bytes [start, end) of a remote file. It calls `progress` while it waits for a reason of its own. */
+export type RangeReader = (
+  start: number,
+  end: number,
+  watch: { readonly signal: AbortSignal; readonly progress: () => void }
+) => AsyncIterable<Uint8Array>
 
 export interface Usage {
   readonly wallMs: number
@@ -323,6 +337,7 @@ export const TaskSpecSchema = Type.Object(
     chunkCount: Type.Integer({ minimum: 1 }),
     /** the app is given secrets, which the worker asks for when it runs */
     hasSecrets: Type.Optional(Type.Literal(true)),
+    assets: Type.Optional(PinnedAssetsSchema),
     /** only where the platform is docker */
     container: Type.Optional(
       Type.Object(

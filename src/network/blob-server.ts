@@ -28,7 +28,15 @@ const RATE = LIMITS.blobRequestRate
 
 export type Authorize = (peer: string, sha256: string) => boolean | Promise<boolean>
 
-export type BlobSource = Pick<BlobStore, 'size' | 'content'>
+export interface BlobSource extends Pick<BlobStore, 'size'> {
+  /** with `start` if the content is a range of the file */
+  readonly content: (sha256: string) => Promise<Uint8Array | { readonly hostPath: string; readonly start?: number }>
+}
+
+/** Serves one range of a file. */
+export function rangeSource(range: { hostPath: string; start: number; size: number }): BlobSource {
+  return { size: () => Promise.resolve(range.size), content: () => Promise.resolve(range) }
+}
 
 /** Finds content that a peer may fetch apart from the store. */
 export type FindGranted = (peer: string, sha256: string) => BlobSource | undefined
@@ -200,6 +208,7 @@ class BlobCursor {
   #position = 0
   #small: Uint8Array | undefined
   #path: string | undefined
+  #start = 0
   #block: Block | undefined
   #ahead: Promise<Block> | undefined
   #readAt = 0
@@ -237,6 +246,7 @@ class BlobCursor {
     if (content instanceof Uint8Array) this.#small = content
     else {
       this.#path = content.hostPath
+      this.#start = content.start ?? 0
       // Without a reservation the stream falls back to small blocks.
       this.#releaseMemory = this.#memory.tryReserve(undefined, 2 * READ_BYTES)
       this.#blockBytes = this.#releaseMemory === undefined ? SEND_BYTES : READ_BYTES
@@ -285,7 +295,7 @@ class BlobCursor {
   #readAhead(offset: number, buffer: Buffer): void {
     const length = Math.min(buffer.length, this.#size - offset)
     this.#readAt = offset + length
-    this.#ahead = readBlock(this.#path, buffer, offset, length)
+    this.#ahead = readBlock(this.#path, buffer, this.#start + offset, length)
     // The error surfaces when the block is awaited, which may never happen.
     this.#ahead.catch(() => undefined)
   }

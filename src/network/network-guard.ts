@@ -79,6 +79,12 @@ export function publicNetworks(): readonly { address: string; bits: number; fami
     .filter(({ address, family }) => !PRIVATE_RANGES.check(address, family))
 }
 
+/** False also if the name does not resolve. */
+export async function isPublicHost(hostname: string): Promise<boolean> {
+  const found = await resolveUntrustedName(withoutBrackets(hostname)).catch(() => [])
+  return found.length > 0 && !found.some(({ address }) => isInternalNetworkAddress(address))
+}
+
 /** Throws if users may not connect to the address. */
 type CheckAddress = (host: string, ip: string) => void
 

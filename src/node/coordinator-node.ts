@@ -13,7 +13,7 @@ import { SANDBOX_IDLE_MS } from '../runtime/idle-timeout-executor.ts'
 import { WarmPool } from '../runtime/warm/warm-pool.ts'
 import { EffectRunner } from '../coordinator/io/effect-runner.ts'
 import { ImageCredentials } from '../coordinator/io/image-credentials.ts'
-import { imagesInUse } from '../coordinator/io/job-images.ts'
+import { imagesInUse, listedImagesOf } from '../coordinator/io/job-images.ts'
 import { JobListeners } from '../coordinator/io/job-logs.ts'
 import { JobStorages } from '../coordinator/io/buckets/job-storages.ts'
 import { RevealInbox } from '../coordinator/io/reveal-inbox.ts'
@@ -54,6 +54,11 @@ import { KeepAwake } from './keep-awake.ts'
 import { JobWaits } from '../coordinator/io/job-waits.ts'
 import type { Finding } from '../model/findings.ts'
 import { PROBLEM_CHECK_MS, ProblemList } from '../service/problems/problems.ts'
+import { AssetLibrary } from '../coordinator/io/assets/asset-library.ts'
+import { LayerPieces } from '../storage/pieces/layer-pieces.ts'
+import { ServedPieces } from '../coordinator/io/assets/served-pieces.ts'
+import { jobFinal } from '../model/states.ts'
+import { TREE_STORES_DIR } from '../storage/pieces/tree-store.ts'
 
 const TICK_MS = 250
 const DISK_POLL_MS = 2000
@@ -162,7 +167,15 @@ async function openStorage({ options, opened, state, database, stored, calendar 
     log,
     async (worker, sha256) => await later.io().storage.leased(worker, sha256)?.grant()
   )
-  return { store, blobs, routers, serviceOptions, parts, secrets, archive, transfers }
+  const treesDir = join(dataDir, TREE_STORES_DIR)
+  const assets = new AssetLibrary(treesDir, store, serviceOptions.clock)
+  const layers = new LayerPieces(treesDir, blobs, serviceOptions.clock)
+  await Promise.all([assets.load(), layers.load()])
+  // a restored backup lacks them
+  for (const { record } of state.jobs.values())
+    for (const image of jobFinal(record) ? [] : listedImagesOf(record.spec))
+      await layers.withListings(image).catch((err: unknown) => log.warn({ err }, "a job's image cannot be read"))
+  return { store, blobs, routers, serviceOptions, parts, secrets, archive, transfers, assets, layers }
 }
 
 function transportOptions(
@@ -174,9 +187,10 @@ function transportOptions(
   const { log } = options
   const post = (event: CoordinatorEvent): void => later.loop().post(event)
   const authorize = contentOfLeases(state)
+  const pieces = new ServedPieces(later.io)
   const tracker = new TrackerService({
     isOwn: peer => state.ownMachines.has(peer) && !state.dismissed.has(peer),
-    mayFetchBlob: authorize,
+    mayFetchBlob: (peer, sha256) => authorize(peer, sha256) || pieces.mayFetch(peer, sha256),
     filesOf: (peer, jobId) => later.service?.commands.filesOf(peer, jobId),
     log
   })
@@ -195,7 +209,7 @@ function transportOptions(
       (state.reputations.get(peer)?.passes ?? 0) > 0,
     isHeldUp: () => later.loop().isHeldUp,
     authorize,
-    granted: (peer, sha256) => later.io().storage.leased(peer, sha256),
+    granted: (peer, sha256) => later.io().storage.leased(peer, sha256) ?? pieces.find(peer, sha256),
     buckets: transfers,
     tracker,
     joins: () => later.service?.joinTokens,
@@ -262,6 +276,10 @@ function ioOf(data: CoordinatorData, storage: Storage, later: Later): Coordinato
     unsandboxedForOwner: options.allowProcessIsolation !== true,
     memoryMiB,
     images,
+    assets: storage.assets,
+    layers: storage.layers,
+    lentDir: lentDirectory(dataDir),
+    openLocation: async (user, location) => await parts.places.open({ id: '', user }, location),
     blocks: new BlockRegistry(store, blobs, credentials, reserve),
     credentials,
     logs,

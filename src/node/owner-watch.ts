@@ -19,6 +19,7 @@ import { checkStatePath } from '../fs/ownership.ts'
 import { readStateFile } from '../fs/read-file.ts'
 import { isOnBattery } from '../runtime/hardware/power.ts'
 import { DOWNLOAD_CAP, UPLOAD_CAP } from '../util/limits/bandwidth.ts'
+import { pick } from '../util/pick.ts'
 
 /** In the worker's data directory. */
 const OWNER_FILE = 'owner.json'
@@ -62,6 +63,7 @@ interface OwnerWatchOptions {
   readonly traffic: () => number
   /** disk usage of this node's containers, including images and results */
   readonly containersBytes: () => number
+  readonly assetBytes?: () => number
   /** CPU time of this node's containers since startup */
   readonly containersCpuMs: () => number
   readonly log: Logger
@@ -213,7 +215,7 @@ export class OwnerWatch {
       onBattery: pollCount % POLLS_PER_READING.battery === 0 ? await isOnBattery() : onBattery,
       trafficBytes: this.#traffic.within(this.#days, now),
       // read last: a scan may have finished during the awaits
-      diskBytes: this.#seen.diskBytes
+      ...pick(this.#seen, ['diskBytes', 'assetBytes'])
     }
     const isLate = this.#scanning !== undefined && pollCount - this.#scanStartPoll >= SLOW_SCAN_POLLS
     const diskBytes = this.#seen.diskBytes + (isLate ? Math.max(0, this.#countedFreeBytes - free) : 0)
@@ -226,10 +228,11 @@ export class OwnerWatch {
     const { dataDir } = this.#watched
     this.#freeBytes = free
     this.#scanStartPoll = pollCount
+    const assetBytes = this.#watched.assetBytes?.() ?? 0
     this.#scanning = dirSize(dataDir, untrustedDirs(dataDir), this.#stop.signal)
       .then(bytes => {
         this.#countedFreeBytes = free
-        this.#seen = { ...this.#seen, diskBytes: bytes + this.#watched.containersBytes() }
+        this.#seen = { ...this.#seen, diskBytes: bytes + this.#watched.containersBytes(), assetBytes }
       })
       .catch((error: unknown) => {
         if (!this.#stop.signal.aborted)

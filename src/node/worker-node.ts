@@ -51,6 +51,8 @@ import type { OwnerCommand } from '../worker/owner/allowance.ts'
 import { NodeCalendar } from './node-calendar.ts'
 import { PROTOCOL_VERSION } from '../model/versions.ts'
 import { TRUST_NOTICE } from '../model/bundle.ts'
+import { openTreeCache } from './large-files/open.ts'
+import { WorkerFiles } from './large-files/worker-files.ts'
 
 /** At shutdown every process gets SIGTERM, and a task may get it before its worker. */
 const SIGNAL_LAG_MS = 300
@@ -79,6 +81,7 @@ export async function startWorker(options: WorkerOptions): Promise<WorkerNode> {
     opened.add('wallet file', new WalletFile(dataDir, state, log))
     opened.add('sleep inhibitor', keepAwake(data, shared))
     await startWorkerWatches(data, { ...shared, ...tasks, transport, loop })
+    shared.trees.startTrimming()
     return handleOf(data, { ...shared, ...tasks, transport, loop, history })
   })
 }
@@ -125,7 +128,8 @@ async function openShared(data: WorkerData, { caches, platforms, post, transport
     routers: () => transport().seenAt()
   })
   opened.add('bucket transfers', buckets)
-  const content = { buckets, caches, given, locks, meter, peers, inbox }
+  const trees = await openTreeCache(data, calendar, post, () => transport().seenAt())
+  const content = { buckets, caches, given, locks, meter, peers, inbox, trees }
   const upgrades = new UpgradeNotices(state, VERSION)
   return { ...content, upgrades, platforms, post, admission, beforeResult, commands, calendar }
 }
@@ -179,6 +183,13 @@ function startTasks({ options, opened, state, blobs, slots }: WorkerData, shared
   const onUnused = (content: readonly string[]): void => post({ kind: 'unused', content })
   const fetcher = taskFetcher({ state, transport, buckets, peers, blobs, locks, meter, onUnused }, options.beside)
   opened.add('shared blobs', fetcher)
+  const largeFiles = new WorkerFiles({
+    ...shared.trees,
+    ...{ state, transport, peers, meter },
+    colocated: options.beside ?? [],
+    date: shared.calendar.date,
+    log: options.log
+  })
   const common = { blobs, locks, admission, executors: platforms.executors, hook, log: options.log }
   const runner = new TaskRunner({
     ...common,
@@ -193,6 +204,8 @@ function startTasks({ options, opened, state, blobs, slots }: WorkerData, shared
     onWait: (key, wait) => post({ kind: 'content-wait', key, wait }),
     onPause: (key, isPaused) => post({ kind: 'task-paused', key, isPaused }),
     checkpoints: { post, graceMs: checkpointGraceMs(options), afterExit: beforeResult },
+    largeFiles,
+    onDownloads: downloads => post({ kind: 'downloads', downloads }),
     onUnused
   })
   const isNeeded = (sha256: string, size?: number): boolean => state.attempts.isReferenced(sha256, size)

@@ -28,6 +28,7 @@ interface Watched {
   readonly caches: UserCaches
   readonly meter: BandwidthMeter
   readonly buckets: { readonly trafficBytes: number }
+  readonly trees: { readonly cache: { readonly presentBytes: number }; readonly origins: Watched['buckets'] }
   readonly runner: TaskRunner
 }
 
@@ -42,11 +43,13 @@ async function watchOwner({ options, opened, settings }: WorkerData, watched: Wa
   if (settings === undefined) return
   const { loop, transport, caches, runner } = watched
   const { containers } = watched.platforms
+  const { cache, origins } = watched.trees
   const watch = await OwnerWatch.start({
     dataDir: options.dataDir,
     settings,
-    traffic: () => transport.traffic() + containers.trafficBytes + watched.buckets.trafficBytes,
+    traffic: () => transport.traffic() + containers.trafficBytes + watched.buckets.trafficBytes + origins.trafficBytes,
     containersBytes: () => containers.diskBytes + caches.bytes,
+    assetBytes: () => cache.presentBytes,
     containersCpuMs: () => containers.cpuMs,
     log: options.log,
     post: news => {

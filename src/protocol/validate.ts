@@ -6,6 +6,7 @@ import type * as wire from './control.ts'
 import { MAX_REPORTED_JOBS } from '../model/job-progress.ts'
 import { MAX_RESTRICTIONS } from '../model/restriction.ts'
 import { MAX_DESCRIPTION_CHARS } from '../model/invitation.ts'
+import { MAX_REPORTED_DOWNLOADS } from '../model/download.ts'
 
 const NAME_CHARS = 256
 /** names of images */
@@ -63,6 +64,12 @@ const CHECKS: Checks = {
     attempts('heartbeat.live', value.live, LIVE_ATTEMPTS)
     attempts('heartbeat.paused', value.paused?.attempts ?? [], LIVE_ATTEMPTS)
     integer('heartbeat.sentAtMs', value.sentAtMs)
+    count('heartbeat.downloads', value.downloads?.reports ?? [], MAX_REPORTED_DOWNLOADS)
+    for (const report of value.downloads?.reports ?? []) {
+      jobId('heartbeat.downloads.jobId', report.jobId)
+      text('heartbeat.downloads.id', report.id, NAME_CHARS)
+      integer('heartbeat.downloads.bytes', report.bytes)
+    }
   },
   heartbeatAck: value => {
     attempts('heartbeatAck.unknown', value.unknown, LIVE_ATTEMPTS)
@@ -234,6 +241,8 @@ function announce(value: wire.Announce): void {
     text(`announce.requirements.${name}`, needs[name], NAME_CHARS)
   text('announce.requirements.image', needs.image, IMAGE_CHARS)
   if (needs.imageBytes !== undefined) integer('announce.requirements.imageBytes', needs.imageBytes)
+  integer('announce.assets.bytes', value.assets?.bytes ?? 0)
+  texts('announce.assets.versions', value.assets?.versions ?? [], LIMITS.assetsPerApp + 1, NAME_CHARS)
   integer('announce.requirements.gpuCount', needs.gpuCount, GPUS)
   fraction('announce.requirements.minCores', needs.minCores, CORES)
   texts('announce.requirements.gpus', needs.gpus, GPUS, NAME_CHARS)

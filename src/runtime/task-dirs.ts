@@ -13,6 +13,8 @@ import { diskFull, TaskFailure } from './failures.ts'
 import type { ResultArea, ResultAreas } from './result-area.ts'
 import { APP_DIR, CHECKPOINT_DIR, SHARED_CACHE_DIR, taskLayout, USER_CACHE_DIR } from './task-layout.ts'
 import { fileBytes } from '../fs/read-file.ts'
+import { ASSETS_DIR } from '../model/asset.ts'
+import { AssetDirs } from './asset-dirs.ts'
 
 /** A host directory and its path in the sandbox. */
 export interface Mount {
@@ -65,6 +67,8 @@ export async function createTaskDirs(
     await makeTraversableDir(dir)
     const options = { share: copies !== true, signal }
     await placeFiles(join(dir, 'input'), task.input.files, options)
+    const assets = task.assets && (await apps.assets.acquire(task.assets, copies !== true))
+    if (assets !== undefined) undo.push(assets.release)
     const { inputDir, outputDir, extraDirs, env } = taskLayout(task, imageEnv)
     for (const { name, files } of extraDirs) await placeFiles(join(dir, name), files, options)
     const cache = await task.userCache?.acquire()
@@ -89,6 +93,7 @@ export async function createTaskDirs(
         { host: area.path, target: outputDir, writable: true },
         ...(cache === undefined ? [] : [{ host: cachePath(cache.path), target: USER_CACHE_DIR, writable: true }]),
         ...(checkpoint === undefined ? [] : [{ host: checkpoint.path, target: CHECKPOINT_DIR, writable: true }]),
+        ...(assets === undefined ? [] : [{ host: assets.path, target: ASSETS_DIR, writable: false }]),
         ...extraDirs.map(({ name, target }) => ({ host: join(dir, name), target, writable: false }))
       ],
       env: { USER_CACHE_DIR, SHARED_CACHE_DIR, ...env },
@@ -129,7 +134,7 @@ const MAX_APP_BYTES = 1024 ** 3
 async function placeFiles(
   dir: string,
   files: readonly InputFile[],
-  options: { share: boolean; signal?: AbortSignal }
+  options: { share: boolean; linkMode?: number; signal?: AbortSignal }
 ): Promise<number> {
   // too many directories would cost memory, and hours outside the task's time limit to create and remove
   const dirs = countImpliedDirs(files.map(({ path }) => path))
@@ -152,7 +157,7 @@ async function placeFiles(
     const path = join(dir, file.path)
     const folder = dirname(path)
     await makeReadable(folder, made)
-    await placeFile(path, file, options.share)
+    await placeFile(path, file, options.share, options.linkMode)
   }
   return files.length + made.size
 }
@@ -167,7 +172,7 @@ async function makeReadable(dir: string, made: Set<string>): Promise<void> {
   made.add(dir)
 }
 
-async function placeFile(path: string, file: InputFile, share: boolean): Promise<void> {
+async function placeFile(path: string, file: InputFile, share: boolean, linkMode = 0o444): Promise<void> {
   const content = await readContent(file)
   if (content instanceof Uint8Array || content.isUserPath === true) {
     const data = content instanceof Uint8Array ? content : fileBytes(content.hostPath, { highWaterMark: 1024 ** 2 })
@@ -178,7 +183,7 @@ async function placeFile(path: string, file: InputFile, share: boolean): Promise
   if (share && content.isStored === true) {
     try {
       await link(content.hostPath, path)
-      await chmod(path, 0o444)
+      await chmod(path, linkMode)
       return
     } catch {
       // hard links fail across file systems or at the link limit; fall back to a copy
@@ -214,6 +219,7 @@ interface CachedApp {
 
 /** LRU cache of app directories by bundle key. All tasks of an app mount the same one, read-only. */
 export class AppDirCache {
+  readonly assets: AssetDirs
   readonly #dir: string
   readonly #maxBytes: number
   readonly #ready = new Map<string, CachedApp>()
@@ -221,6 +227,7 @@ export class AppDirCache {
 
   constructor(dir: string, maxBytes = MAX_APP_BYTES) {
     this.#dir = dir
+    this.assets = new AssetDirs(async (files, share) => await this.#make(files, () => undefined, share))
     this.#maxBytes = Math.min(MAX_APP_BYTES, maxBytes)
   }
 
@@ -261,12 +268,12 @@ export class AppDirCache {
     }
   }
 
-  async #make(bundle: readonly InputFile[], onPlaced: (names: number) => void): Promise<string> {
+  async #make(bundle: readonly InputFile[], onPlaced: (names: number) => void, share = false): Promise<string> {
     const path = join(this.#dir, randomUUID())
     const building = `${path}.new`
     await makeTraversableDir(this.#dir)
     try {
-      onPlaced(await placeFiles(building, bundle, { share: false }))
+      onPlaced(await placeFiles(building, bundle, { share, linkMode: 0o555 }))
       await rename(building, path)
     } catch (error) {
       await removeDirectory(building)

@@ -1,4 +1,5 @@
 import type { InputFile, Task, Variables } from '../model/task.ts'
+import { ASSETS_DIR } from '../model/asset.ts'
 
 /** The bundle's path in the sandbox, and the working directory. */
 export const APP_DIR = '/app'
@@ -47,6 +48,7 @@ export function taskLayout(task: Task, imageEnv?: Variables): TaskLayout {
   env[task.input.directory] = inputDir
   env[task.output] = outputDir
   if (task.checkpointDir !== undefined || task.checkpointMemory !== undefined) env['CHECKPOINT_DIR'] = CHECKPOINT_DIR
+  if (task.assets !== undefined) env['ASSETS_DIR'] = ASSETS_DIR
   for (const { name, value } of extraDirs) env[name] = value
   return { inputDir, outputDir, extraDirs, env }
 }

@@ -1,3 +1,4 @@
+import { hash } from 'node:crypto'
 import { dirname, resolve } from 'node:path'
 import type { ApiClient } from './client/api-client.ts'
 import type { ImageView } from '../api/routes/images.ts'
@@ -5,15 +6,16 @@ import { readBlock } from '../data/blocks/block-directory.ts'
 import { type BuiltImage, ImageBuilder } from '../runtime/images/recipes/image-builder.ts'
 import { LOCAL_IMAGE_PREFIX, type Recipe, readRecipe } from '../runtime/images/recipes/recipe.ts'
 import { formatReference, parseReference } from '../runtime/images/references.ts'
-import { type ErrorCode, NightshiftError } from '../model/errors.ts'
+import { NightshiftError } from '../model/errors.ts'
 import { cacheDirectory } from '../util/paths.ts'
 import type { Frontend } from './frontend.ts'
 import { approveBuild } from './approval/approve.ts'
-
-type PullLine =
-  | { readonly bytes: number; readonly total?: number }
-  | { readonly image: ImageView }
-  | { readonly error: { readonly code: ErrorCode; readonly message: string; readonly remedy?: string } }
+import type { ImageModels } from '../runtime/images/recipes/models.ts'
+import { encodeListing } from '../storage/pieces/listing.ts'
+import { ignoreCodes } from '../util/fallible.ts'
+import { importImage, uploadStreamedArchive } from './assets/upload-image.ts'
+import { ASSETS_PATH, uploadTree } from './assets/upload-tree.ts'
+import { followPull } from './client/pull-progress.ts'
 
 /** Operations that pull, build and upload images. */
 export function imageTools(frontend: Frontend) {
@@ -24,21 +26,8 @@ export function imageTools(frontend: Frontend) {
     signal?: AbortSignal,
     options: { readonly onlyOwn?: boolean } = {}
   ): Promise<ImageView> {
-    const image = await frontend.transfer(`getting the image ${name}`, undefined, async counter => {
-      for await (const line of client.postLines<PullLine>('/v1/dev/images/pull', { name, ...options }, signal)) {
-        if ('error' in line) {
-          const { code, message, remedy } = line.error
-          throw new NightshiftError(code, message, { remedy })
-        }
-        if ('image' in line) return line.image
-        counter.set(line.bytes, line.total)
-      }
-      return undefined
-    })
-    if (image !== undefined) return image
-    throw new NightshiftError('NS_E_NO_COORDINATOR', 'the coordinator stopped before the image was complete', {
-      remedy: 'try again: the parts that arrived are kept'
-    })
+    const call = { path: '/v1/dev/images/pull', body: { name, ...options }, what: `getting the image ${name}` }
+    return await followPull<'image', ImageView>(frontend, client, { ...call, key: 'image' }, signal)
   }
 
   /**
@@ -60,20 +49,29 @@ export function imageTools(frontend: Frontend) {
     }
   }
 
-  /** Builds the image and uploads it, unless the coordinator has the same digest under this name. */
+  /** Builds the image, and uploads what the coordinator lacks of it and of its models. */
   async function bringImage(client: ApiClient, name: string, recipe: Recipe, signal: AbortSignal): Promise<void> {
     const image = await makeImage(name, recipe, signal)
     const full = formatReference(parseReference(name))
-    const { images } = await client.get<{ images: readonly { name: string; id: string }[] }>('/v1/dev/images')
-    if (images.some(there => there.name === full && there.id === `sha256:${image.id}`)) return
+    const version = image.models && hash('sha256', encodeListing(image.models.files))
+    const { images } = await client.get<{ images: readonly ImageView[] }>('/v1/dev/images')
+    const alike = images.filter(there => there.id === `sha256:${image.id}`)
+    if (alike.some(there => there.name === full && there.models === version)) return
     // Cached layers needed no approval, but they may be private, and the name may be another image's.
     await approveBuild(frontend, recipe.dir, 'image')
-    await frontend.transfer(`uploading the image ${name} to the coordinator`, image.bytes, async counter => {
-      await client.putStream(
-        `/v1/dev/images?name=${encodeURIComponent(full)}`,
-        counter.count(image.archive(full, signal))
-      )
-    })
+    const models = image.models && (await pushModels(client, name, image.models, signal))
+    const upload = { name: full, models }
+    // the coordinator may have dropped it meanwhile
+    const from = { id: image.id }
+    if (alike.length > 0 && (await importImage(client, { ...upload, from }).catch(ignoreCodes('NS_E_IMAGE')))) return
+    await uploadStreamedArchive(client, image.archive(full, signal), { ...upload, frontend, signal })
+  }
+
+  async function pushModels(client: ApiClient, name: string, { files, origins }: ImageModels, signal: AbortSignal) {
+    const label = `/models of ${name}`.slice(0, 256)
+    const version = await uploadTree(client, files, { frontend, what: label, signal })
+    await client.within(signal).post(ASSETS_PATH, { version, label })
+    return { version, ...(origins.length > 0 && { origins }) }
   }
 
   /** Pulls an image, or builds it from the recipe in a directory. */

@@ -9,6 +9,8 @@ import type { Frontend } from './frontend.ts'
 export interface ImageArchive {
   /** hex digest of its config */
   readonly id: string
+  /** the version of the asset that has its recipe's models */
+  readonly models?: string | undefined
   readonly open: () => Promise<AsyncIterable<Uint8Array> | undefined>
 }
 
@@ -26,8 +28,10 @@ export function importedImages(client: ApiClient): ImageArchiveSource {
     const name = formatReference(parseReference(container))
     const { images } = await client
       .within(deadline(LIST_TIMEOUT_MS))
-      .get<{ readonly images: readonly Readonly<Record<'name' | 'id' | 'origin', string>>[] }>('/v1/dev/images')
-    const { origin, id = '' } = images.find(image => image.name === name) ?? {}
+      .get<{ readonly images: readonly Readonly<Record<'name' | 'id' | 'origin', string> & { models?: string }>[] }>(
+        '/v1/dev/images'
+      )
+    const { origin, id = '', models } = images.find(image => image.name === name) ?? {}
     // A local coordinator shares this machine's container engine, whose copy may be newer.
     if (origin !== 'import' && !(origin === 'engine' && client.isElsewhere)) return undefined
     if (client.isElsewhere && network !== 'none')
@@ -35,8 +39,8 @@ export function importedImages(client: ApiClient): ImageArchiveSource {
         remedy: 'test the app with "nightshift job run"'
       })
     const open = async (): Promise<AsyncIterable<Uint8Array>> =>
-      await client.stream(`/v1/dev/images/archive?name=${encodeURIComponent(name)}`)
-    return { id: id.slice('sha256:'.length), open }
+      await client.stream(`/v1/dev/images/archive?name=${encodeURIComponent(name)}&bare=true`)
+    return { id: id.slice('sha256:'.length), models, open }
   }
 }
 

@@ -18,6 +18,7 @@ import type { ContentRights } from './content-rights.ts'
 import { OWNER } from './users.ts'
 import type { User, Ownership } from './records.ts'
 import { BLOCK_OWNERS, BLOCK_PUSHERS } from './tables.ts'
+import { assetsNamedBy } from '../model/asset.ts'
 
 export interface OwnedBlock extends RegisteredBlock, Omit<Ownership, 'hash'> {}
 
@@ -202,6 +203,7 @@ function privilegesOf({ manifest }: Pick<Block, 'manifest'>, userId: string): re
   const { platform, platform_config: config } = manifest
   return [
     ...secretsOf({ manifest }).map(id => `read your secret ${id}`),
+    ...Object.values(assetsNamedBy(manifest)).map(name => `read your asset ${name}`),
     ...(userId === OWNER && platform === 'host' ? ['call programs of your machines'] : []),
     ...(userId === OWNER && config.network === 'egress' ? ['reach all that your machines reach'] : []),
     ...((config.network ?? 'none') === 'none' ? [] : ['send your data to the internet'])

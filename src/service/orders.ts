@@ -321,20 +321,20 @@ export class Orders {
   async retry(
     user: User,
     id: string,
-    { app, ...change }: AssemblyChange & JobSettings & { readonly app?: string } = {},
+    { app, assets, shareAssets, ...change }: AssemblyChange & JobUpdate = {},
     requireRight?: AuthorizationCheck
   ): Promise<OrderedJob> {
     const { order, job } = this.#list.get(user, id)
     const { jobs, catalog } = this.#context
     this.#list.refuseCommandJob(order.id)
     const isChanged = CHANGEABLE_SETTINGS.some(name => change[name] !== undefined)
-    if (isChanged || job?.state === 'CANCELLED') requireOwn(user, order)
-    if ((app ?? change.assembler ?? change.params) === undefined)
+    if (isChanged || assets !== undefined || job?.state === 'CANCELLED') requireOwn(user, order)
+    if ((app ?? assets ?? change.assembler ?? change.params) === undefined)
       await jobs.retry(order.id, undefined, requireRight, change, user.id)
     else {
       this.#list.checkQuota({ ...order, params: mergeOrderParams(order.params, change.params) })
       const resolved = app === undefined ? undefined : await catalog.resolve(this.#userOf(order), app, 'app')
-      await jobs.retry(order.id, resolved, requireRight, change, user.id)
+      await jobs.retry(order.id, { app: resolved, assets, shareAssets }, requireRight, change, user.id)
       const { assembler } = jobs.submitted(order.id).spec.params
       const params = (change.assembler ?? change.params) === undefined ? order.params : { ...order.params, assembler }
       await this.#markStarted({ ...order, assembler: change.assembler ?? order.assembler, params })
@@ -346,12 +346,20 @@ export class Orders {
   async update(
     user: User,
     id: string,
-    { app, ...settings }: JobUpdate,
+    { app, assets, shareAssets, ...settings }: JobUpdate,
     requireRight?: AuthorizationCheck
   ): Promise<OrderedJob> {
     const { order, job } = this.#list.get(user, id)
     requireOwn(user, order)
-    if (job === undefined) return await this.change(user, id, { config: settings, ...(app && { app }) }, requireRight)
+    if (job === undefined) {
+      const changed = { ...(app && { app }), ...(assets && { assets: { ...order.assets, ...assets } }) }
+      return await this.change(
+        user,
+        id,
+        { config: settings, ...changed, ...(shareAssets && { shareAssets }) },
+        requireRight
+      )
+    }
     if (job.isCommandJob === true)
       throw new NightshiftError(
         'NS_E_JOB_STATE',
@@ -359,9 +367,10 @@ export class Orders {
         { remedy: 'stop that, and run it again with the new options and --resume, which skips the finished commands' }
       )
     const { jobs, catalog } = this.#context
-    if (app !== undefined) {
+    if ((app ?? assets) !== undefined) {
       this.#list.checkQuota(order)
-      await jobs.updateApp(order.id, await catalog.resolve(user, app, 'app'), requireRight)
+      const resolved = app === undefined ? undefined : await catalog.resolve(user, app, 'app')
+      await jobs.updateApp(order.id, { app: resolved, assets, shareAssets }, requireRight)
     }
     await jobs.update(order.id, settings, requireRight)
     return await this.#noteSettings(user, order.id, settings)

@@ -9,6 +9,7 @@ import type { User } from './records.ts'
 import type { OrderChange } from './stored-order.ts'
 import { specWithSettings } from '../coordinator/job-settings.ts'
 import { pick } from '../util/pick.ts'
+import { pinnedChoices } from '../model/asset.ts'
 
 /**
  * Returns the id of the job that a new one is to reuse.
@@ -58,6 +59,7 @@ export function withReusedJob(jobs: JobAccess, list: JobList, user: User, wanted
   })
   return {
     ...request,
+    ...(spec.app.assets && { assets: { ...pinnedChoices(spec.app.assets), ...wanted.assets } }),
     ...(hasInput ? {} : inputOf(jobs, id, spec)),
     // these add to the earlier job's rules
     config: { ...request.config, ...pick(settings, ['compare', 'distrust']) }

@@ -8,11 +8,12 @@ import { type EngineChoice, type Submission, SubmissionSchema } from '../model/j
 import type { JobView } from '../model/job-view.ts'
 import { describeErrors } from '../util/schema-errors.ts'
 import { pick } from '../util/pick.ts'
+import type { AssetRequest } from '../model/asset.ts'
 
 export type Params = Readonly<Record<string, unknown>>
 
 /** A job request. It is editable until started; from then on a job with the same id exists. */
-export interface Order {
+export interface Order extends AssetRequest {
   readonly id: string
   readonly user: string
   readonly createdAt: number
@@ -118,6 +119,7 @@ export function submissionOf(order: Order): Submission {
     assembler,
     params,
     source: files,
+    ...pick(order, ['assets', 'shareAssets']),
     ...(dataSource !== undefined && (isRemote(dataSource) || kindOf(dataSource) === 'file') ? { dataSource } : {}),
     ...(dataDestination !== undefined && isRemote(dataDestination) ? { dataDestination } : {}),
     config: Object.fromEntries(Object.entries(order.config).filter(([key]) => CONFIG_KEYS.includes(key)))

@@ -81,6 +81,8 @@ export interface RecipeApp extends ProvenanceHashes {
   /** describes the files that were delivered without a comparison */
   readonly unverified?: readonly string[] | undefined
   readonly ignoresPosition?: boolean | undefined
+  /** the versions of its assets, by slot */
+  readonly assets?: Readonly<Record<string, string>> | undefined
 }
 
 /** Reads the apps of a recipe, the last one at the end. Throws when it is malformed. */

@@ -21,6 +21,7 @@ import { advertisedLevel, clampToPriceRules, ownPrice, priceRules } from './pric
 import { type AwaitedPrice, type PriceResponse, priceRequestFor, priceScriptFailure } from './pricing.ts'
 import type { CoordinatorView, WorkerState, WorkerTurn } from './state.ts'
 import { turnIsFarOff } from './weighted-turns.ts'
+import { holdsAssets } from './asset-room.ts'
 
 /**
  * Responds to an announcement with a sealed bid or a reason for not bidding. Deferred if the price script must run.
@@ -110,7 +111,9 @@ function bidAt(turn: WorkerTurn, peer: string, announce: Announce, price: bigint
     turn.effect({ kind: 'expect-task', platform: needsOf(announce).platform, appHash: announce.appHash })
   bids?.set(jobId, { announce, price, slots, isExtra: owed !== undefined, at: turn.now })
   evictExcessBids(state)
-  if (owed === undefined) answer(turn, peer, announce, { bid: { jobId, round, price, slots, validForMs: BID_TTL_MS } })
+  const bid = { jobId, round, price, slots, validForMs: BID_TTL_MS }
+  if (owed === undefined)
+    answer(turn, peer, announce, { bid: holdsAssets(state, peer, announce) ? { ...bid, hasAssets: true } : bid })
   else answer(turn, peer, announce, { noBid: { jobId, round, reason: owed, extraPrice: price } })
 }
 

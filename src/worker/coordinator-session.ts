@@ -6,7 +6,7 @@ import { TokenBucket } from '../util/limits/rate.ts'
 import { formatByc } from '../model/bytechip.ts'
 import { type Reason, reason } from '../model/reasons.ts'
 import type { AttemptId } from '../model/task.ts'
-import type { Paused, ResumeReply } from '../protocol/control.ts'
+import type { Heartbeat, Paused, ResumeReply } from '../protocol/control.ts'
 import { BoundedMap } from '../util/bounded-map.ts'
 import { isFinished, type WorkerAttempt } from './attempts.ts'
 import { MAX_BIDS_PER_COORDINATOR, OFFER_TTL_MS, sendOffer } from './bidding.ts'
@@ -19,6 +19,8 @@ import { onRecall, sendCommit } from './results.ts'
 import type { CoordinatorView, WorkerState, WorkerTurn } from './state.ts'
 import { announceCheckpoints, isPaused } from './checkpoints.ts'
 import { refusalOf } from '../model/restriction.ts'
+import { MAX_REPORTED_DOWNLOADS } from '../model/download.ts'
+import type { WorkerDownload } from './downloads.ts'
 
 const HEARTBEAT_MS = 3000
 /**
@@ -235,11 +237,33 @@ export function sendHeartbeats(turn: WorkerTurn): void {
     resendCommits(turn, peer)
     const { load } = turn.state.owner.seen
     const showsLoad = load !== undefined && coordinatorPolicy(turn.state, peer).hasOwnerAccess
-    const report = { ...(showsLoad ? { load } : {}), ...pausedAttempts(turn.state, peer) }
+    const report = {
+      ...(showsLoad ? { load } : {}),
+      ...pausedAttempts(turn.state, peer),
+      ...downloadsFor(turn.state, peer)
+    }
     do turn.send(peer, { heartbeat: { live: live.splice(0, MAX_ATTEMPTS_PER_MESSAGE), sentAtMs: turn.now, ...report } })
     while (live.length > 0)
     announceCheckpoints(turn, peer)
   }
+}
+
+/** A coordinator hears at once when its downloads begin or end, and otherwise with each heartbeat. */
+export function noteDownloads({ state, now }: WorkerTurn, downloads: readonly WorkerDownload[]): void {
+  const coordinatorsOf = (list: readonly WorkerDownload[] = []): Set<string> => new Set(list.map(it => it.coordinator))
+  for (const peer of coordinatorsOf(downloads).symmetricDifference(coordinatorsOf(state.downloads))) {
+    const view = state.coordinators.get(peer)
+    if (view !== undefined) view.nextHeartbeatMs = Math.min(view.nextHeartbeatMs, now)
+  }
+  state.downloads = downloads
+}
+
+function downloadsFor({ downloads = [] }: WorkerState, peer: string): Pick<Heartbeat, 'downloads'> {
+  const reports = downloads
+    .filter(({ coordinator }) => coordinator === peer)
+    .slice(0, MAX_REPORTED_DOWNLOADS)
+    .map(({ job, id, bytes }) => ({ jobId: job, id, bytes }))
+  return reports.length === 0 ? {} : { downloads: { reports } }
 }
 
 /** The resume message or its reply may have been lost. */

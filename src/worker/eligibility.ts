@@ -13,6 +13,7 @@ import { appDenied, imageDenied, memberDenied, runShareOf, whyNoNewWork } from '
 import type { WorkerState } from './state.ts'
 import { explainWithheld, whyNoContainerGpus, whyNoContainers, whyNoGpus } from './withheld.ts'
 import { pick } from '../util/pick.ts'
+import { assetObstacle } from './asset-room.ts'
 
 /** Why this machine cannot run the job at any price, if so. */
 export function whyIneligible(state: WorkerState, peer: string, announce: Announce, now: number): Reason | undefined {
@@ -33,6 +34,7 @@ export function whyIneligible(state: WorkerState, peer: string, announce: Announ
       ...(needs.network === 'internet' ? { egress: state.offered.egress } : {})
     })[0] ??
     toolObstacle(state, needs) ??
+    assetObstacle(state, peer, announce) ??
     browserObstacle(state, peer, announce.jobId, now) ??
     (needs.image === '' ? undefined : imageObstacle(state, peer, needs, now))
   )

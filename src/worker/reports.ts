@@ -16,6 +16,7 @@ import { whyNoContainers, whyNoGpus } from './withheld.ts'
 import type { UpgradeNotice } from './upgrades.ts'
 import { Tally } from './billing/tally.ts'
 import { pick } from '../util/pick.ts'
+import type { WorkerDownload } from './downloads.ts'
 
 interface RunningTask {
   readonly job: string
@@ -56,6 +57,8 @@ export interface WorkerStatus {
   readonly running: readonly RunningTask[]
   /** the partitioned jobs that it works on */
   readonly jobs: readonly CurrentJob[]
+  /** the images and assets that tasks wait for */
+  readonly downloads?: readonly WorkerDownload[]
   /** leases that have not begun */
   readonly queued: number
   readonly coordinators: readonly Readonly<Pick<CoordinatorView, (typeof COORDINATOR_FIELDS)[number]>>[]
@@ -105,6 +108,7 @@ export function workerStatus(
     allowance: pick(allowance, ['tasks', 'cores', 'memoryMiB', 'gpus', 'inUse']),
     capacity: owner.capacity,
     seen: owner.seen,
+    ...pick(state, ['downloads']),
     ...(owner.rules === undefined ? {} : { rules: owner.rules }),
     platforms: state.offered.platforms,
     ...(containersRefused === undefined ? {} : { containersRefused }),

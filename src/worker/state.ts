@@ -35,6 +35,7 @@ import { Tally } from './billing/tally.ts'
 import type { ContainerGpuLimits } from '../model/gpu.ts'
 import type { Exposure } from '../model/task.ts'
 import type { Restriction } from '../model/restriction.ts'
+import type { WorkerDownload } from './downloads.ts'
 
 export interface WorkerConfig {
   /** identifies this machine's floating-point behaviour; if unset, apps that depend on it do not run here */
@@ -123,6 +124,10 @@ export interface WorkerState {
   /** by coordinator and job, see `browser-limits.ts` */
   readonly browserLimits: BoundedMap<string, { readonly count: number; readonly at: number; readonly reason: Reason }>
   offerSeq: number
+  /** the images and assets that tasks wait for */
+  downloads?: readonly WorkerDownload[]
+  /** the versions that are complete here, by coordinator */
+  heldAssets?: ReadonlyMap<string, ReadonlySet<string>> | undefined
   /** time of the last tick, and start of the current period without a long outage, milliseconds */
   tickedAt?: number
   awakeSince?: number
@@ -264,6 +269,9 @@ export type WorkerEvent =
     }
   /** a task's content is delayed, or has arrived after a delay */
   | { readonly kind: 'content-wait'; readonly key: string; readonly wait: ContentWait | undefined }
+  /** all that tasks wait for now */
+  | { readonly kind: 'downloads'; readonly downloads: readonly WorkerDownload[] }
+  | { readonly kind: 'assets'; readonly held: WorkerState['heldAssets'] }
   /** the owner's rules have frozen a task, or it continues */
   | { readonly kind: 'task-paused'; readonly key: string; readonly isPaused: boolean }
   | CheckpointSaved

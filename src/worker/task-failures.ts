@@ -4,6 +4,7 @@ import { LIMITS } from '../model/limits.ts'
 import type { FailedOutcome, TaskSpec, Usage } from '../model/task.ts'
 import type { AdmissionPermit } from './owner/admission.ts'
 import type { TaskResult } from './state.ts'
+import { NoRoom } from './large-files.ts'
 
 export function failedResult({ failureClass, code, message, exitCode, logs }: FailedOutcome, usage: Usage) {
   return {
@@ -39,7 +40,8 @@ export function failureOutsideSandbox(error: unknown, isCancelled: boolean): Tas
     message: message.slice(0, LIMITS.reasonChars),
     exitCode: 0,
     stderrTail: '',
-    usage: ZERO_USAGE
+    usage: ZERO_USAGE,
+    ...(error instanceof NoRoom && { givenBack: error.reason })
   }
 }
 

@@ -1,13 +1,12 @@
 import { Buffer } from '#buffer'
 import { WarmPool } from '#native-tasks'
-import { blobInputs, blockEnvironment } from '../data/blocks/task-inputs.ts'
+import { blockEnvironment } from '../data/blocks/task-inputs.ts'
 import { Limiter } from '../util/limits/limiter.ts'
 import type { UserCaches } from '../runtime/user-caches.ts'
-import { asNightshiftError, NightshiftError } from '../model/errors.ts'
+import { NightshiftError } from '../model/errors.ts'
 import { type FileRef, resultHash, totalSize } from '../model/files.ts'
-import type { ImagePart } from '../model/machine.ts'
 import { type Reason, reason } from '../model/reasons.ts'
-import type { BlobRef, BlobStore, DurableBlobStore, Random } from '../model/services.ts'
+import type { BlobStore, Random } from '../model/services.ts'
 import {
   chunkTaskId,
   type ContainerTask,
@@ -15,19 +14,17 @@ import {
   type HostTask,
   type InputFile,
   MIN_APP_MEMORY_MIB,
+  type Task,
   type TaskIo,
   taskId,
   type Usage,
   type Variables
 } from '../model/task.ts'
 import type { Message } from '../protocol/control.ts'
-import type { Transport } from '../protocol/transport.ts'
-import type { ContentLocks } from '../storage/content-locks.ts'
-import type { ContentProvenance } from '../storage/content-provenance.ts'
 import type { Logger } from '../util/logger.ts'
 import { type ContentWait, isBrief, isLongList, type LeasedTask } from './attempts.ts'
 import { TaskLogBuffer } from './task-log-buffer.ts'
-import { type ContentDownload, downloadAtOnce, type JobBundle, JobBundles } from './job-bundles.ts'
+import { type JobBundle, JobBundles } from './job-bundles.ts'
 import { announcementViolation, type TaskBounds } from './leases.ts'
 import type { Admission, SlotOccupancy, AdmissionPermit } from './owner/admission.ts'
 import { waitForGate } from './owner/wait-for-gate.ts'
@@ -36,17 +33,16 @@ import { checkFiles, failedResult, failureOutsideSandbox, evictionResult } from 
 import { announcedGpus, gpuCountOf } from '../model/gpu.ts'
 import type { SelectableGpu } from '../model/gpu-selection.ts'
 import { shareOfLease } from './owner/fair-share.ts'
-import type { CoordinatorPolicy } from './coordinator-policy.ts'
 import { runWithCheckpoints } from '../runtime/checkpoints/checkpointed-run.ts'
 import { watchPauses } from '../runtime/pause-watch.ts'
 import { checkpointingOf, type CheckpointServices } from './checkpoint-keeper.ts'
 import { ContentWaitTimer } from './content-wait-timer.ts'
+import type { WorkerDownload } from './downloads.ts'
+import type { LargeFiles } from './large-files.ts'
+import { type ContentServices, TaskContent } from './task-content.ts'
+import { type HeldAssets, TaskDownloads } from './task-downloads.ts'
 
-interface TaskServices {
-  readonly blobs: DurableBlobStore
-  readonly locks: ContentLocks
-  readonly given: ContentProvenance
-  readonly transport: Pick<Transport, 'fetch' | 'sendBehind' | 'secrets'>
+interface TaskServices extends ContentServices {
   readonly executors: ReadonlyMap<string, Executor>
   readonly caches?: Pick<UserCaches, 'forTask'>
   readonly random: Random
@@ -57,17 +53,14 @@ interface TaskServices {
   readonly gpus?: { readonly isWantedBack: boolean; devices: () => readonly SelectableGpu[] }
   /** why the owner denies this image, if so */
   readonly unwanted: (image: string) => Reason | undefined
-  readonly policyOf: (coordinator: string) => CoordinatorPolicy
   /** called when a task's content is delayed, and again when it arrives */
   readonly onWait: (key: string, wait: ContentWait | undefined) => void
   /** called when the owner's rules have frozen a task, and when it continues */
   readonly onPause?: (key: string, isPaused: boolean) => void
   /** without it, apps get a `CHECKPOINT_DIR` that is never saved */
   readonly checkpoints?: CheckpointServices
-  /** surrounds each download, so that a tab can show it or ask first */
-  readonly download?: ContentDownload
-  /** called with content that tasks no longer use */
-  readonly onUnused: (content: readonly string[]) => void
+  readonly largeFiles?: LargeFiles
+  readonly onDownloads?: (downloads: readonly WorkerDownload[]) => void
 }
 
 /** Fault injection hooks for test clusters. Empty in production. */
@@ -84,6 +77,7 @@ interface ReadyTask extends JobBundle {
   readonly key: string
   readonly task: LeasedTask
   readonly input: readonly InputFile[]
+  readonly assets: Task['assets']
   /** in memory only, for the duration of the task */
   readonly secrets: Variables
   /** a planned stop */
@@ -93,14 +87,15 @@ interface ReadyTask extends JobBundle {
 /** Runs leased chunks: fetches missing content by its hash, runs the app in its sandbox, and hashes the result. */
 export class TaskRunner {
   readonly #services: TaskServices
+  readonly #content: TaskContent
   readonly #bundles: JobBundles
+  readonly #downloads: TaskDownloads
   readonly #pool: WarmPool
   /** each task's current admission permit */
   readonly #permits = new Map<string, Pick<AdmissionPermit, 'withdraw'>>()
   readonly #stops = new Map<string, AbortController>()
   /** one image fetch per untrusted host while the disk is nearly full */
   readonly #imageFetches = new Limiter(1)
-  #imageParts = 0
 
   constructor(services: TaskServices) {
     this.#services = services
@@ -110,8 +105,10 @@ export class TaskRunner {
       memoryMiB: () => admission.warmMemoryMiB,
       isWanted: task => gpuCountOf((task.container ?? task.host)?.gpus) > 0 && services.gpus?.isWantedBack === true
     })
+    this.#content = new TaskContent(services)
+    this.#downloads = new TaskDownloads(services.largeFiles, services.onDownloads)
     this.#bundles = new JobBundles(services.blobs, services.bounds, {
-      fetch: async (owner, coordinator, ref, signal) => await this.#fetch(owner, coordinator, ref, signal),
+      fetch: async (owner, coordinator, ref, signal) => await this.#content.fetch(owner, coordinator, ref, signal),
       download: services.download,
       release: owner => {
         const content = services.locks.lockedBy(owner)
@@ -168,21 +165,22 @@ export class TaskRunner {
       const result = await this.#bundles.use(task, until, async bundle => {
         const violation = announcementViolation(bundle.spec, task.announced)
         if (violation !== undefined) throw new NightshiftError('NS_E_PROTOCOL', violation)
-        const input = await this.#fetchInput(key, task, until)
-        await this.#fetchCheckpoint(key, task, until)
+        const input = await this.#content.fetchInput(key, task, until)
+        await this.#content.fetchCheckpoint(key, task, until)
         const secrets = await this.#secretsOf(task, bundle, until)
         const image = await this.#fetchImage(task, bundle, until)
-        content.arrived()
-        permit.leave()
         if ('ok' in image) return evictionResult(permit) ?? image
+        let held: HeldAssets | undefined
         try {
+          held = await this.#downloads.assets(task, bundle, until)
+          content.arrived()
+          permit.leave()
           // cache hits do not check the signal
           until.throwIfAborted()
-          return checkFiles(
-            await this.#runAdmitted({ task, ...bundle, key, input, secrets, stop: stop.signal }, signal, times),
-            bundle.spec
-          )
+          const ready = { task, ...bundle, key, input, assets: held.assets, secrets, stop: stop.signal }
+          return checkFiles(await this.#runAdmitted(ready, signal, times), bundle.spec)
         } finally {
+          held?.release()
           image.release()
         }
       })
@@ -207,64 +205,21 @@ export class TaskRunner {
     return spec.hasSecrets === true ? await this.#services.transport.secrets(coordinator, id.jobId, signal) : {}
   }
 
-  async #fetchInput(key: string, task: LeasedTask, signal: AbortSignal): Promise<readonly InputFile[]> {
-    const { coordinator, input } = task
-    if (input.size === 0) return [{ path: 'data.bin', size: 0, content: new Uint8Array() }]
-    const { download = downloadAtOnce } = this.#services
-    await download(task, [input], signal, async () => await this.#fetch(key, coordinator, input, signal))
-    return await blobInputs([{ path: 'data.bin', ...input }], this.#services.blobs)
-  }
-
-  /** Fetches an earlier attempt's checkpoint. If that is missing or damaged, the restore finds out and says so. */
-  async #fetchCheckpoint(key: string, { coordinator, checkpoints }: LeasedTask, signal: AbortSignal): Promise<void> {
-    if (checkpoints?.earlier === undefined) return
-    await this.#fetch(key, coordinator, checkpoints.earlier, signal).catch((error: unknown) => {
-      if (!['NS_E_BLOB_MISSING', 'NS_E_BLOB_CORRUPT'].includes(asNightshiftError(error).code)) throw error
-    })
-  }
-
-  async #fetch(owner: string, coordinator: string, ref: BlobRef, signal: AbortSignal): Promise<void> {
-    const { blobs, transport, locks, given, policyOf, onUnused } = this.#services
-    const { sha256 } = ref
-    const lock = async (): Promise<void> => await locks.lock(owner, sha256)
-    const { requiresProofOfPossession } = policyOf(coordinator)
-    const mayUse = !requiresProofOfPossession || given.has(coordinator, sha256)
-    if (mayUse) await lock()
-    let size = mayUse ? await blobs.size(sha256) : undefined
-    if (size === undefined) {
-      // Lock untrusted content only once it has arrived, or a stalled transfer could pin a large blob with that hash.
-      // Fetch it even if cached or just received from another coordinator, as proof of possession.
-      if (mayUse && requiresProofOfPossession) {
-        locks.unlock(owner, [sha256])
-        onUnused([sha256])
-      }
-      const put: BlobStore['put'] = async (data, options) => await blobs.put(data, { ...options, lock })
-      const into = requiresProofOfPossession ? { has: () => Promise.resolve(false), put } : blobs
-      await transport.fetch(coordinator, { sha256, size: ref.size }, into, signal)
-      given.add(coordinator, sha256)
-      // if the blob arrived by another route, the fetch was skipped and its size is unchecked
-      size = await blobs.size(sha256)
-    }
-    if (size !== ref.size)
-      throw new NightshiftError(
-        'NS_E_PROTOCOL',
-        `content ${sha256.slice(0, 12)} has ${size} bytes, the coordinator says ${ref.size}`
-      )
-  }
-
   /** Fetches a container's image and pins it until released, or returns the task's failure. */
   async #fetchImage(
-    { coordinator, charged, cacheUser }: LeasedTask,
+    task: LeasedTask,
     { spec: { platform, container }, doubt }: JobBundle,
     signal: AbortSignal
   ): Promise<TaskResult | { readonly release: () => void }> {
     const { executors, unwanted, bounds } = this.#services
+    const { coordinator, charged, cacheUser } = task
     if (container === undefined) return { release: () => undefined }
     const { image } = container
     const refusal = unwanted(image.reference)
     if (refusal !== undefined)
       return { ...failureOutsideSandbox(new Error(refusal.text), true), code: 'IMAGE_REFUSED' } as TaskResult
-    const imagePart: TaskIo['imagePart'] = async (part, until) => await this.#openImagePart(coordinator, part, until)
+    const whole: TaskIo['imagePart'] = async (part, until) =>
+      await this.#content.openImagePart(coordinator, part, until)
     // a transfer lasts while any task awaits it, so overlapping leases could keep the disk full indefinitely
     const isSerialized = charged !== coordinator && bounds().isNearlyFull === true
     const releaseFetchSlot = isSerialized ? await this.#imageFetches.acquire({ scope: charged, signal }) : undefined
@@ -272,10 +227,12 @@ export class TaskRunner {
       signal.throwIfAborted()
       // only the owner's app in the owner's job has the coordinator itself as its user
       const isTrusted = cacheUser === coordinator
-      const fetched = await executors
-        .get(platform)
-        ?.fetchImage?.(image, charged, { imagePart, signal, doubt }, coordinator, isTrusted)
+      const fetched = await this.#downloads.image(task, image, whole, async imagePart => {
+        const request = { imagePart, signal, doubt }
+        return await executors.get(platform)?.fetchImage?.(image, charged, request, coordinator, isTrusted)
+      })
       if (typeof fetched === 'object') return { ...failedResult(fetched, fetched.usage), image: image.reference }
+      this.#downloads.imageIsReady(task, image)
       return { release: fetched ?? (() => undefined) }
     } finally {
       releaseFetchSlot?.()
@@ -346,6 +303,7 @@ export class TaskRunner {
         bundleKey: spec.bundleKey,
         input: { directory: 'TASK_DIR', files: input },
         output: 'TASK_RESULTS_DIR',
+        assets: ready.assets,
         env: {
           ...secrets,
           ...blockEnvironment({
@@ -371,10 +329,10 @@ export class TaskRunner {
         cores,
         onCpu,
         tenant: task.member === undefined ? task.coordinator : `${task.coordinator}/${task.member}`,
-        imagePart: async (part, until) => await this.#openImagePart(task.coordinator, part, until),
+        imagePart: async (part, until) => await this.#content.openImagePart(task.coordinator, part, until),
         onLog: (stream, text) => log.add(stream, text),
         collect: async file => {
-          const ref = await this.#store(key, file.data, signal)
+          const ref = await this.#content.store(key, file.data, signal)
           files.push({ path: file.path, size: ref.size, sha256: ref.sha256 })
         }
       },
@@ -409,43 +367,11 @@ export class TaskRunner {
     }
   }
 
-  /** Stores content that a task made, and locks it. */
-  async #store(key: string, data: AsyncIterable<Uint8Array> | Uint8Array, signal: AbortSignal): Promise<BlobRef> {
-    const { blobs, locks } = this.#services
-    return await blobs.put(data, { signal, lock: async sha256 => await locks.lock(key, sha256) })
-  }
-
-  /**
-   * Fetches an image part from the coordinator. Once read it is released rather than deleted, because a coordinator
-   * could name another's result as a part.
-   */
-  async #openImagePart(coordinator: string, part: ImagePart, signal: AbortSignal): Promise<AsyncIterable<Uint8Array>> {
-    const { blobs, locks, onUnused } = this.#services
-    const owner = `image-part/${++this.#imageParts}`
-    const release = (): void => {
-      locks.unlock(owner)
-      onUnused([part.sha256])
-    }
-    try {
-      await this.#fetch(owner, coordinator, part, signal)
-    } catch (error) {
-      release()
-      throw error
-    }
-    return (async function* () {
-      try {
-        yield* blobs.open(part.sha256)
-      } finally {
-        release()
-      }
-    })()
-  }
-
   /** Syncs a result to disk before the worker commits to it. */
   async #makeDurable(key: string, task: LeasedTask, result: TaskResult, signal: AbortSignal): Promise<TaskResult> {
     if (!result.ok || result.files.length === 0) return result
     const fileList = isLongList(result.files)
-      ? await this.#store(key, Buffer.from(JSON.stringify(result.files)), signal)
+      ? await this.#content.store(key, Buffer.from(JSON.stringify(result.files)), signal)
       : undefined
     if (task.showAtOnce !== true || !isBrief(result.usage)) await this.#services.blobs.sync()
     return fileList === undefined ? result : { ...result, fileList }

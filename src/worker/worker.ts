@@ -13,7 +13,8 @@ import {
   isDeniedByOwner,
   onResumeReply,
   sendHeartbeats,
-  watchCredit
+  watchCredit,
+  noteDownloads
 } from './coordinator-session.ts'
 import { noteProgress } from './current-work.ts'
 import { countLoss } from './billing/credit.ts'
@@ -60,6 +61,11 @@ export function handleWorkerEvent(turn: WorkerTurn, event: WorkerEvent): void {
       return releaseDeclinedInput(turn, event.peer, event.message)
     case 'task-done':
       return onTaskDone(turn, event.key, event.result, event.content)
+    case 'downloads':
+      return noteDownloads(turn, event.downloads)
+    case 'assets':
+      turn.state.heldAssets = event.held
+      return
     case 'content-wait':
       return noteContentWait(turn, event.key, event.wait)
     case 'task-paused':

@@ -51,7 +51,7 @@ it("a member's container needs approval even in the owner's job", async () => {
   await expect(submit(CONTAINERS_NOT_OPTED_IN, app)).rejects.toMatchObject(refusal)
   await expect(submit(CONTAINERS_NOT_OPTED_IN, own, engine)).rejects.toMatchObject(refusal)
   const job = newJob(await submit(CONTAINERS_NOT_OPTED_IN, own))
-  await expect(resolveReplacementApp(ioWith(CONTAINERS_NOT_OPTED_IN), job, app)).rejects.toMatchObject(refusal)
+  await expect(resolveReplacementApp(ioWith(CONTAINERS_NOT_OPTED_IN), job, { app })).rejects.toMatchObject(refusal)
   await expect(submit(undefined, app, engine)).resolves.toBeDefined()
   await expect(submit(CONTAINERS_NOT_OPTED_IN, await push('app'))).resolves.toBeDefined()
 })

@@ -32,6 +32,8 @@ import { simulatedJob } from '../simulation/jobs.ts'
 import { SeededRandom } from '../simulation/random.ts'
 import { namedSigner } from '../support/signer.ts'
 import { JobWaits } from '../../src/coordinator/io/job-waits.ts'
+import { AssetLibrary } from '../../src/coordinator/io/assets/asset-library.ts'
+import { LayerPieces } from '../../src/storage/pieces/layer-pieces.ts'
 
 /** Coordinator I/O over real stores, with a stub transport. Records posted events. */
 export class Bench {
@@ -89,6 +91,10 @@ export class Bench {
         now: clock.now,
         log: () => undefined
       }),
+      assets: new AssetLibrary(join(dir, 'assets'), store, clock),
+      layers: new LayerPieces(join(dir, 'assets'), blobs, clock),
+      lentDir: join(dir, 'lent'),
+      openLocation: () => Promise.reject(new Error('these jobs name no places')),
       blocks: new BlockRegistry(store, blobs, credentials, new DiskReserve(dir)),
       credentials,
       secrets: () => Promise.resolve({}),

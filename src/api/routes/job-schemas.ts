@@ -12,6 +12,7 @@ import { Time, timeOf } from './common-schemas.ts'
 import { pick } from '../../util/pick.ts'
 import { CHANGEABLE_SETTINGS } from '../../model/job-settings.ts'
 import { ManifestSchema } from '../../model/block.ts'
+import { ASSET_REQUEST } from '../../model/asset.ts'
 
 /** ByteNite's name for each job state. */
 const STATES: Readonly<Record<string, string>> = {
@@ -237,6 +238,7 @@ const jobFields = {
       assembler: Type.Optional(ParamsSchema)
     })
   ),
+  ...ASSET_REQUEST,
   config: Type.Optional(Config)
 }
 export const JobChange = Type.Object(jobFields, { description: 'Job definition' })

@@ -47,6 +47,7 @@ import {
 } from './job-schemas.ts'
 import { signedFileUrls } from './signed-urls.ts'
 import { NightshiftError } from '../../model/errors.ts'
+import { ASSET_REQUEST } from '../../model/asset.ts'
 
 const LONG = ['params', 'config', 'dataSource', 'dataDestination'] as const
 const ListedJob = Type.Composite([Type.Omit(JobSchema, LONG), Type.Partial(Type.Pick(JobSchema, LONG))])
@@ -75,11 +76,13 @@ const NewName = Type.Object({
 const Update = Type.Object(
   {
     ...SettingsInput.properties,
+    ...ASSET_REQUEST,
     app: Type.Optional(Type.String({ maxLength: 160, description: 'runs the chunks that have not begun' }))
   },
   { additionalProperties: false }
 )
 const Retry = Type.Object({
+  ...ASSET_REQUEST,
   ...SettingsInput.properties,
   app: Type.Optional(Type.String({ maxLength: 160, description: 'a fixed app; chunks that are done are kept' })),
   assembler: Type.Optional(Type.String({ maxLength: 160, description: 'another built-in assembler' })),

@@ -15,9 +15,12 @@ import { blockCapabilities } from '../../sdk/approval/capabilities.ts'
 import { type TestSource, openTestInput, type TestInput } from '../../sdk/local/test-input.ts'
 import { machineVariants } from '../../sdk/local/machine-variants.ts'
 import { readBlockDir } from '../../sdk/jobs/block-name.ts'
+import { parseAssetOptions } from '../../model/asset.ts'
+import { findCoordinator } from '../../sdk/client/connect.ts'
 
 export interface TestCommand extends TestSource {
   readonly param?: readonly string[]
+  readonly asset?: readonly string[]
   readonly out?: string
   readonly overwrite?: boolean
   readonly allowWasm?: boolean
@@ -58,7 +61,12 @@ async function testOn(
     timeoutS: command.timeout ?? (timeoutMs ?? TIMEOUT_MS) / 1000,
     memoryMiB: command.memory ?? appMemoryMiB(blockDir.block),
     allowProcessIsolation: command.allowProcessIsolation === true,
-    images: importedImagesIfAvailable(command.data, TERMINAL)
+    images: importedImagesIfAvailable(command.data, TERMINAL),
+    assets: {
+      connect: async () => await findCoordinator(command.data),
+      pinned: given.assets,
+      typed: parseAssetOptions(command.asset)
+    }
   })
   try {
     const { first, failure, problems, machineDifferences, proposal, tighter } = await runRepeatedly(

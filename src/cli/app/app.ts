@@ -79,6 +79,11 @@ export function define(group: Command, run: Run): void {
     .option(...ALLOW_PROCESS_ISOLATION)
     .option('--timeout <s>', 'timeout; default: 300, or the task timeout of the --chunk job', parseNonNegativeNumber)
     .option('--memory <mib>', 'memory limit; default: 512, or the manifest minimum if higher', parseNonNegativeNumber)
+  test.option(
+    '--asset <slot=source>',
+    'an asset, a ./directory or hf:OWNER/NAME as $ASSETS_DIR/SLOT; repeatable',
+    repeatable
+  )
   if (isApp) test.option('--chunk <job/n>', 'replay this chunk of a job, with the same input and parameters')
   // Imported lazily, because it loads every sandbox.
   test.action(

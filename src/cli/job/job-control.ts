@@ -12,10 +12,13 @@ import type { WaitCommand } from './job-wait.ts'
 import { endedMapJob, findMapJob } from './map-jobs.ts'
 import { settingText } from '../../model/job-history.ts'
 import type { Nightshift } from '../../sdk/client/nightshift.ts'
+import { type AssetRequest, parseAssetOptions } from '../../model/asset.ts'
 
 interface AppOptions {
   readonly app?: string
   readonly hidden?: boolean
+  readonly asset?: readonly string[]
+  readonly shareAssets?: boolean
 }
 
 async function uploadedApp(client: Nightshift, id: string, { app, hidden }: AppOptions): Promise<string | undefined> {
@@ -23,17 +26,45 @@ async function uploadedApp(client: Nightshift, id: string, { app, hidden }: AppO
   return await (await import('../../sdk/jobs/prepare-job.ts')).uploadApp(TERMINAL, client, app, id, { hidden })
 }
 
+/** Pushes the sources of `--asset`, then sends a change of the job with them. */
+async function withChangedAssets(
+  client: Nightshift,
+  command: AppOptions,
+  send: (assets: AssetRequest) => Promise<JobView>
+): Promise<JobView> {
+  if ((command.asset ?? command.app) === undefined) return await send({})
+  const { pushSources, withSharingApproval } = await import('../../sdk/assets/push-asset.ts')
+  const sources = parseAssetOptions(command.asset)
+  const assets = sources && (await pushSources(TERMINAL, client, sources, { hidden: command.hidden }))
+  const sent = await withSharingApproval(
+    TERMINAL,
+    command.shareAssets,
+    async shareAssets => await send({ assets, shareAssets })
+  )
+  return sent.reply
+}
+
 export async function update(id: string, command: CommandOptions & SettingOptions & AppOptions): Promise<void> {
   const settings = settingsIn(command)
   const values = Object.entries(settings).map(([name, value]) => `${name} ${settingText(value)}`)
-  if (values.length === 0 && command.app === undefined)
+  if (values.length === 0 && (command.app ?? command.asset) === undefined)
     throw new NightshiftError('NS_E_USAGE', 'no setting to change was given', {
       remedy: 'add an option such as --budget; --help lists them'
     })
   const client = await findCoordinator(command.data)
   const app = await uploadedApp(client, id, command)
-  const job = await client.jobs.update(id, { ...settings, app })
-  if (app !== undefined) values.push(`the app ${job.app} for chunks that have not begun`)
+  const job = await withChangedAssets(
+    client,
+    command,
+    async assets => await client.jobs.update(id, { ...settings, app, ...assets })
+  )
+  const changed = [
+    ...(app === undefined ? [] : [`the app ${job.app}`]),
+    ...Object.entries(job.assets ?? {})
+      .filter(([slot]) => command.asset?.some(value => value.startsWith(`${slot}=`)))
+      .map(([slot, { label, version }]) => `${label} (${version.slice(0, 12)}) as ${slot}`)
+  ]
+  if (changed.length > 0) values.push(`${changed.join(' and ')} for chunks that have not begun`)
   const text = jobEnded(job.state)
     ? `job ${job.id} has ended; runs that differed are paid if they agree under ${values.join(', ')}`
     : `job ${job.id} now has ${values.join(', ')}`
@@ -86,7 +117,7 @@ export async function retry(id: string, command: RetryCommand, env: NodeJS.Proce
   const local = JobDirectory.find(id)
   // The coordinator can retry an isolated job by itself, but nobody would commit the results of a detached one.
   if (local !== undefined && (local.record.mode !== 'isolated' || local.record.isDetached)) {
-    if ((app ?? assembler ?? param) !== undefined)
+    if ((app ?? assembler ?? param ?? command.asset) !== undefined)
       throw new NightshiftError('NS_E_USAGE', `job ${local.id} is a "map", which has no app or assembler to change`, {
         remedy: 'fix its script or input where they are, and retry without these options'
       })
@@ -101,7 +132,11 @@ export async function retry(id: string, command: RetryCommand, env: NodeJS.Proce
   const client = await findCoordinator(data)
   if (command.out !== undefined) await requireFreeDirectory(command.out, (await client.jobs.get(id)).id, command)
   const fixedApp = await uploadedApp(client, id, command)
-  const job = await client.jobs.retry(id, fixedApp, { assembler, params, ...settings })
+  const job = await withChangedAssets(
+    client,
+    command,
+    async assets => await client.jobs.retry(id, fixedApp, { assembler, params, ...settings, ...assets })
+  )
   const { total, done } = job.chunks
   const again = done < total ? `, ${total - done} run again with ${job.app}` : ''
   const text =

@@ -26,6 +26,7 @@ import type { MachineView } from '../../coordinator/reports/views.ts'
 import type { Nightshift } from '../../sdk/client/nightshift.ts'
 import { sharedAddressRemedy, sharedAddressText } from '../../model/shared-address.ts'
 import { tabSupportText } from '../../model/tab-support.ts'
+import { downloadMsLeft, downloadText, type JobDownload } from '../../model/download.ts'
 
 interface PlanCommand extends JobOptions, CommandOptions {
   readonly chunks?: number
@@ -164,11 +165,12 @@ async function workerNames(client: Nightshift): Promise<NameOf> {
 }
 
 function explanationLines(
-  { state, waiting, chain, awarded, refused, times, costs }: Explanation,
+  { state, waiting, chain, downloads = [], awarded, refused, times, costs }: Explanation,
   nameOf: NameOf
 ): string[] {
   const lines = [
     `the job is ${jobStateText(state)}${waiting === undefined ? '' : `; it waits: ${reasonText(waiting)}`}`,
+    ...downloads.map(download => downloadLine(download, nameOf)),
     ...awarded.flatMap(view => awardedLines(view, nameOf)),
     ...refused.map(view => refusedLine(view, nameOf))
   ]
@@ -181,6 +183,12 @@ function explanationLines(
     )
   if (costs !== undefined && costs.executions > 0) lines.push(...costLines(costs, nameOf))
   return lines
+}
+
+function downloadLine(download: JobDownload, nameOf: NameOf): string {
+  const ms = downloadMsLeft(download)
+  const pace = ms === Infinity ? '' : `, at ${formatBytes(download.bytesPerSecond)}/s, about ${formatDuration(ms)} left`
+  return `  ${nameOf(download.worker)}  is ${downloadText(download)}${pace}`
 }
 
 function chainLine(link: ChainLink): string {
@@ -222,7 +230,7 @@ function costLines(costs: JobCosts, nameOf: NameOf): string[] {
   ] as const
   return present(
     `where its work went: ${counted(executions, 'run')} of chunks: ${nonZero(runs, String)}`,
-    `  in all ${nonZero(spans, formatShortDuration)}`,
+    spans.some(([ms]) => ms > 0) && `  in all ${nonZero(spans, formatShortDuration)}`,
     paid !== undefined &&
       `where its money went: ${roundedAmount(paid.total)} BYC for ${counted(paid.results, 'result')}, ` +
         `${paid.min === paid.max ? '' : `${roundedAmount(paid.min)} to `}${roundedAmount(paid.max)} BYC each`,

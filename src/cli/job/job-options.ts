@@ -28,8 +28,15 @@ export function withJobOptions(command: Command): Command {
       repeatable
     )
     .option('--name <text>', 'name of the job')
+  withAssets(command, 'give the app an asset, a ./directory or hf:OWNER/NAME as $ASSETS_DIR/SLOT')
   const names = FLAG_SETTINGS.filter(name => name !== 'seed' && !COMPARISON_OPTIONS.includes(name))
   return withComparisonOptions(addSettings(command, names, 'submit'))
+}
+
+export function withAssets(command: Command, help: string): Command {
+  return command
+    .option('--asset <slot=source>', `${help}; repeatable`, repeatable)
+    .option('--share-assets', 'let untrusted workers get assets that are not public')
 }
 
 /** Separate from the others, because `cluster chaos` has a seed of its own and no earlier job. */

@@ -3,8 +3,9 @@ import type { Reason } from '../../model/reasons.ts'
 import { amountText, LiveText, ProgressThrottle, progressBar } from '../progress.ts'
 import { colours, completeHints, escapeControls, say } from '../output.ts'
 import { formatDuration, roundedAmount } from '../../util/format.ts'
-import { jobStatusText } from '../../model/labels.ts'
+import { counted, jobStatusText } from '../../model/labels.ts'
 import { progressText } from '../../model/open-job.ts'
+import { downloadText } from '../../model/download.ts'
 
 /** What fits beside the bar and the counts in a terminal of 120 columns. */
 const MAX_INLINE_REASON_CHARS = 60
@@ -24,7 +25,7 @@ export class JobProgress {
       this.#live.show(progressBlock(job))
       return
     }
-    const phase = `${job.state} ${job.reason?.code ?? ''}`
+    const phase = `${job.state} ${job.reason?.code ?? ''} ${job.downloads === undefined}`
     if (phase !== this.#phase) this.#pace = new ProgressThrottle()
     this.#phase = phase
     if (this.#pace.isDue(Date.now())) say(progressLine(job))
@@ -71,11 +72,21 @@ function progressLine(job: JobView): string {
     lost > 0 ? `${lost} failed` : '',
     job.rate > 0 && !isOpen ? `${job.rate}/s` : '',
     job.step === undefined ? '' : amountText(job.step.bytes, job.step.total, job.step.bytesPerSecond),
+    downloadsText(job),
     job.state === 'RUNNING' && !isOpen ? timeLeft(job) : '',
     job.cost === '0' ? '' : `${roundedAmount(job.cost)} BYC`,
     completeHints(job.reason?.text ?? '')
   ]
   return escapeControls(parts.filter(part => part !== '').join(' · '))
+}
+
+/** Of several machines it names the one that is furthest, since the first result comes from there. */
+function downloadsText({ downloads = [] }: JobView): string {
+  const [first] = downloads.toSorted((a, b) => b.bytes / b.total - a.bytes / a.total)
+  if (first === undefined) return ''
+  const others = new Set(downloads.map(({ worker }) => worker)).size - 1
+  const text = `${first.name} is ${downloadText(first)}`
+  return others === 0 ? text : `${text}, and ${counted(others, 'other')} too`
 }
 
 function timeLeft({ etaMs }: JobView): string {

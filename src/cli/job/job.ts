@@ -23,7 +23,7 @@ import {
 import { colours, type CommandOptions, escapeControls, print, printJson, printRows, say } from '../output.ts'
 import { formatBytes, formatDuration, formatTime, present, roundedAmount } from '../../util/format.ts'
 import { attemptStateOf, attemptStateText, jobStatusText, counted, shortPeer } from '../../model/labels.ts'
-import { withJobOptions, withReuse, withSettings } from './job-options.ts'
+import { withAssets, withJobOptions, withReuse, withSettings } from './job-options.ts'
 import { abort, pause, resume, retry, type RetryCommand, update } from './job-control.ts'
 import { findMapJob, hasRecording } from './map-jobs.ts'
 import { historyText } from '../../model/job-history.ts'
@@ -125,7 +125,10 @@ export function define(job: Command, run: Run): void {
       ).choices(ABORT_AFTER)
     )
     .action(run(lazyAction(async () => (await feed()).finishEarly)))
-  withSettings(command('update <id>', 'change the settings of an unfinished job'))
+  withAssets(
+    withSettings(command('update <id>', 'change the settings of an unfinished job')),
+    'run the chunks that have not begun with this asset'
+  )
     .option('--app <dir|tag>', 'run the chunks that have not begun with this app')
     .option('--hidden', "also send the app's hidden files to untrusted workers")
     .option('--no-hidden', 'leave them out instead')
@@ -138,7 +141,10 @@ export function define(job: Command, run: Run): void {
     .addOption(new Option('--state <state>', 'select jobs in this state').choices(['completed', 'failed', 'cancelled']))
     .option('--user <id>', 'with --older-than or --state: the job owner; default: you')
     .action(run(lazyAction(async () => (await import('./job-remove.ts')).removeJobs)))
-  withSettings(command('retry <id>', 'continue a failed, aborted or partial job; only what is missing runs'))
+  withAssets(
+    withSettings(command('retry <id>', 'continue a failed, aborted or partial job; only what is missing runs')),
+    'use this asset; completed chunks are kept'
+  )
     .option('--app <dir|tag>', 'use this fixed app; completed chunks are kept')
     .option('--assembler <name>', 'join the results with this built-in assembler')
     .option('--param <assembler.key=value>', 'change an assembler parameter; null restores its default', repeatable)

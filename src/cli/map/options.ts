@@ -31,6 +31,8 @@ type RunFlags = Pick<CommandRunOptions, 'isolated' | 'inPlace' | 'write' | 'over
 
 /** The options of `nightshift map`. Where GNU parallel has an option for the same thing, it has the same name. */
 export interface MapOptions extends CommandOptions, VerificationOptions, InputFlags, RunFlags {
+  readonly asset?: readonly string[]
+  readonly shareAssets?: boolean
   // input
   readonly lines?: readonly string[]
   readonly argFile?: readonly string[]
@@ -199,6 +201,12 @@ export function withMapOptions(command: Command): Command {
     )
     .optionsGroup('Execution:')
     .option('--image <name|dir>', 'run in this container image, or in one built from the image.json of this directory')
+    .option(
+      '--asset <slot=source>',
+      'an asset, a ./directory or hf:OWNER/NAME as $ASSETS_DIR/SLOT; implies --isolated',
+      repeatable
+    )
+    .option('--share-assets', 'let untrusted workers get assets that are not public')
     .option('--network', 'allow isolated commands network access; implied when every input is a URL')
     .option('--no-network', 'keep commands from the network and the SSH agent')
     .addOption(

@@ -21,6 +21,7 @@ import type { MapOptions } from './options.ts'
 import { mayStream } from './streaming.ts'
 import { VERIFICATION_OPTIONS } from '../../model/map.ts'
 import { pick } from '../../util/pick.ts'
+import { parseAssetOptions } from '../../model/asset.ts'
 
 export interface MapWords {
   /** everything after `map`, as typed */
@@ -71,6 +72,8 @@ export async function commandRequestOf(
     ...pick(options, ['image', 'trust', 'inPlace', 'isolated', 'write', 'overwrite', 'share', 'localhost']),
     ...pick(options, ['chunk', 'cores', 'gpus', 'priority', 'budget', 'halt', 'okCodes']),
     ...pick(options, VERIFICATION_OPTIONS),
+    assets: parseAssetOptions(options.asset),
+    shareAssets: options.shareAssets,
     envNames: options.env?.flatMap(names => names.split(',')),
     network: options.network ?? (isOnline && context.mode === 'isolated' ? 'implied' : undefined),
     tries: options.retries,

@@ -21,6 +21,7 @@ import { MapJob } from './map-job.ts'
 import type { MapOptions } from './options.ts'
 import { printCommands } from './printing.ts'
 import { type MapWords, commandRequestOf } from './request.ts'
+import { parseAssetOptions } from '../../model/asset.ts'
 
 /** `nightshift map`. Returns the exit code. */
 export async function runMap(words: MapWords, options: MapOptions, env = process.env): Promise<number> {
@@ -44,7 +45,7 @@ export async function runMap(words: MapWords, options: MapOptions, env = process
     if (!isDryRun) ignoreHangupUnderNohup()
     const needsOwnCluster = isDryRun || (checkNesting() && options.data === undefined)
     let client = needsOwnCluster ? undefined : await commandCoordinator(TERMINAL, options.data)
-    const mode = await commandMode(client, options)
+    const mode = await commandMode(client, { ...options, assets: parseAssetOptions(options.asset) })
     const newRecord = (): MapJobRecord => ({
       id: directory.id,
       round: 1,

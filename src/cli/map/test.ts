@@ -33,6 +33,7 @@ import type { MapOptions } from './options.ts'
 import type { MapWords } from './request.ts'
 import { returnNames } from './returned-files.ts'
 import { reportTest } from './test-report.ts'
+import { findCoordinator } from '../../sdk/client/connect.ts'
 
 const TIMEOUT_S = 86_400
 
@@ -62,7 +63,8 @@ export async function testMap(
       timeoutS: TIMEOUT_S,
       memoryMiB: appMemoryMiB(app.block),
       allowProcessIsolation: false,
-      images: importedImagesIfAvailable(options.data, TERMINAL)
+      images: importedImagesIfAvailable(options.data, TERMINAL),
+      assets: { connect: async () => await findCoordinator(options.data), typed: request.assets }
     }
   )
   const scratch = await createScratchDirectory(join(cacheDirectory(), 'tried'))

@@ -18,6 +18,7 @@ import { describeRestriction, refusalOf } from '../../model/restriction.ts'
 import { findMissingNode } from '../../cluster/missing-node.ts'
 import { localNodeDirs } from '../../sdk/client/connect.ts'
 import { machineAwayText, unreachedText } from '../../service/problems/checks.ts'
+import { downloadText } from '../../model/download.ts'
 
 export function define(command: Command, run: Run): void {
   withOutput(command)
@@ -146,6 +147,7 @@ export function workerLines(status: WorkerStatus, now: number): string[] {
         coordinatorLabel(task.coordinator, status.coordinatorNames?.[task.coordinator])
     )
   if (running.length > MAX_LISTED_TASKS) lines.push(`    and ${running.length - MAX_LISTED_TASKS} more`)
+  for (const download of status.downloads ?? []) lines.push(`    ${download.job} waits: ${downloadText(download)}`)
   lines.push(
     `  today: ${roundedAmount(today.earned)} BYC earned for ${counted(today.accepted, 'result')}, ${today.rejected}` +
       ` rejected${Number(status.pending) === 0 ? '' : `; ${roundedAmount(status.pending)} BYC are still to be paid`}`

@@ -32,14 +32,15 @@ import { writableDirectories } from './view.ts'
  */
 export async function commandMode(
   client: JobClient | undefined,
-  { image, trust = 'private', inPlace, isolated }: Pick<CommandRunOptions, 'image' | 'trust' | 'inPlace' | 'isolated'>
+  options: Pick<CommandRunOptions, 'image' | 'assets' | 'trust' | 'inPlace' | 'isolated'>
 ): Promise<CommandMode> {
-  const wantsView = isolated !== true && image === undefined && trust === 'private'
+  const { image, assets, trust = 'private', inPlace, isolated } = options
+  const wantsView = isolated !== true && (image ?? assets) === undefined && trust === 'private'
   if (wantsView && (client === undefined || (await takesCommandJobs(client))))
     return inPlace === true ? 'in-place' : 'transaction'
   if (inPlace !== true) return 'isolated'
   throw new NightshiftError('NS_E_USAGE', '--in-place needs your own machines, and a coordinator on this one', {
-    remedy: 'leave out --image, --trust and --isolated, and run "nightshift up"; or leave out --in-place'
+    remedy: 'leave out --image, --asset, --trust and --isolated, and run "nightshift up"; or leave out --in-place'
   })
 }
 

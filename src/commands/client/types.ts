@@ -63,6 +63,10 @@ export function hasCheckpoints({ commands }: Pick<CommandRequest, 'commands'>): 
 export interface CommandRunOptions extends VerificationOptions {
   /** an image name, or a directory (`./tools`) with an image recipe */
   readonly image?: string | undefined
+  /** by directory below `$ASSETS_DIR`: an asset's name, a path or `hf:OWNER/NAME`; implies isolated mode */
+  readonly assets?: Readonly<Record<string, string>> | undefined
+  /** untrusted workers may get assets that are not public */
+  readonly shareAssets?: boolean | undefined
   /** `open`, `verified`, `private` (the default) or `local` */
   readonly trust?: string | undefined
   /** isolated mode on the user's own machines too; the coordinator stores its job, results and receipt */

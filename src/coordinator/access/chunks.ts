@@ -18,6 +18,7 @@ import { appLimits, specOfApp } from '../scheduling/task.ts'
 import type { Chunk, Job, JobRecord } from '../job-state.ts'
 import { CHUNKS, RESULTS } from '../tables.ts'
 import { hasResults } from '../kept-results.ts'
+import { type AssetChoices, pinnedChoices } from '../../model/asset.ts'
 
 /** A chunk's full app input and its outcome. */
 export interface ChunkView {
@@ -31,6 +32,8 @@ export interface ChunkView {
   /** the input file that it came from, if it is one */
   readonly inputPath?: string | undefined
   readonly environment: EnvironmentInput
+  /** the versions of its assets, by slot */
+  readonly assets?: AssetChoices | undefined
   readonly timeoutMs: number
   /** whether an app on a stock python image runs in python-wasm */
   readonly allowWasm: boolean
@@ -77,6 +80,7 @@ export async function viewChunk(io: CoordinatorIo, record: JobRecord, index: num
     input: { sha256, size, isHere: isTheirs && (isInBucket || (await io.blobs.has(sha256))) },
     inputPath: inputPathOf(spec, chunk),
     environment: chunkEnvironment({ ...record, spec }, index, sha256),
+    assets: pinnedChoices(spec.app.assets),
     timeoutMs: appLimits(spec).wallMs,
     allowWasm: spec.config.allowWasm,
     ...(result === undefined ? {} : { result }),

@@ -32,6 +32,7 @@ import { eraseNames } from '../workers.ts'
 import type { OpenInvitation, RefusedMachine } from '../../model/admission.ts'
 import { admitsAnyone } from '../gate.ts'
 import { noteFetched } from '../removal.ts'
+import { AssetAccess } from './assets.ts'
 
 const MAX_OFFLINE_LISTED = 10
 /** Only the most recent incidents are returned. */
@@ -50,6 +51,7 @@ export class CoordinatorAccess {
   readonly content: ContentAccess
   readonly ephemeral: EphemeralAccess
   readonly images: ImageLibrary
+  readonly assets: AssetAccess
   readonly #io: CoordinatorIo
   readonly #startedAt: number
   readonly #commandsOn: (peer: string) => CommandWork
@@ -64,6 +66,7 @@ export class CoordinatorAccess {
     this.content = new ContentAccess(io)
     this.ephemeral = new EphemeralAccess(io)
     this.images = io.images
+    this.assets = new AssetAccess(io)
     this.#io = io
     this.#startedAt = calendarOf(io.clock).date()
   }

@@ -55,6 +55,7 @@ import type { AbortAfter } from '../../model/job.ts'
 import { MAX_STOP_MS } from '../job-stop.ts'
 import { JobChangeSignal } from './job-change-signal.ts'
 import { recordForRequest, requireAffordable } from './job-requests.ts'
+import type { AppChange } from '../../model/job.ts'
 
 /** How long to wait for a pending receipt. */
 const RECEIPT_TIMEOUT_MS = 60_000
@@ -229,7 +230,7 @@ export class JobAccess {
   }
 
   /** Gives the chunks that have not begun to another app. */
-  async updateApp(id: string, app: string, requireRight?: AuthorizationCheck): Promise<void> {
+  async updateApp(id: string, app: AppChange, requireRight?: AuthorizationCheck): Promise<void> {
     const job = this.#find(id)
     const replacement = await resolveReplacementApp(this.#io, job, app)
     requireRight?.()
@@ -260,13 +261,13 @@ export class JobAccess {
   /** @param app a fixed app to run the remaining chunks; completed chunks are kept */
   async retry(
     id: string,
-    app?: string,
+    app: AppChange = {},
     requireRight?: AuthorizationCheck,
     change: AssemblyChange & JobSettings = {},
     user?: string
   ): Promise<JobView> {
     const job = this.#find(id)
-    const replacement = app === undefined ? undefined : await resolveReplacementApp(this.#io, job, app, change)
+    const replacement = await resolveReplacementApp(this.#io, job, app, change)
     const assembly = await resolveAssembly(this.#io, job.record, change)
     const update = await resolveSettings(this.#io, job, change)
     requireRight?.()

@@ -10,8 +10,11 @@ import type { BlockRegistry } from './block-registry.ts'
 import type { ImageCredentials } from './image-credentials.ts'
 import type { JobLogs } from './job-logs.ts'
 import type { JobStorages } from './buckets/job-storages.ts'
-import type { StorageIo } from './storage-io.ts'
+import type { OpenedLocation, StorageIo } from './storage-io.ts'
 import type { JobWaits } from './job-waits.ts'
+import type { DataLocation } from '../../model/block.ts'
+import type { AssetLibrary } from './assets/asset-library.ts'
+import type { LayerPieces } from '../../storage/pieces/layer-pieces.ts'
 
 /** The coordinator's access to disk, network and sandboxes. Used only by `io/` and `access/`. */
 export interface CoordinatorIo extends StorageIo {
@@ -30,6 +33,12 @@ export interface CoordinatorIo extends StorageIo {
   /** memory cap for any block run here */
   readonly memoryMiB: number
   readonly images: ImageLibrary
+  readonly layers: LayerPieces
+  readonly assets: AssetLibrary
+  /** where clients on this machine put files instead of uploading them */
+  readonly lentDir: string
+  /** opens a place with a user's secrets, outside any job */
+  readonly openLocation: (user: string, location: DataLocation) => Promise<OpenedLocation>
   readonly blocks: BlockRegistry
   readonly credentials: ImageCredentials
   /** the files that a command job has committed */

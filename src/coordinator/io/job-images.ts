@@ -1,7 +1,7 @@
 import type { Block } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { JobSpec } from '../../model/job.ts'
-import { type Image, nodeArch } from '../../model/machine.ts'
+import { type Image, imageParts, nodeArch } from '../../model/machine.ts'
 import { jobEnded } from '../../model/states.ts'
 import { deadline } from '../../util/deadline.ts'
 import type { CoordinatorState } from '../state.ts'
@@ -38,13 +38,15 @@ export async function resolveImages(
     const credentials = isPrivate === true ? await io.credentials.get(block.hash, user) : undefined
     // the block's author chose the image and can run it once it is pulled
     const isForGuest = user !== io.state.config.user || !(await io.blocks.isPushedByOwner(block.hash))
-    images[block.hash] ??= await io.images.ensure(container, {
+    const image = await io.images.ensure(container, {
       credentials,
       isForGuest,
       isForOwner: !isForGuest,
       architectures: block.manifest.type === 'app' ? workerArchitectures(io.state) : [],
       signal: deadline(PULL_TIMEOUT_MS)
     })
+    // only an app's image travels
+    images[block.hash] ??= block.manifest.type === 'app' ? await io.layers.withListings(image) : image
   }
   return images
 }
@@ -56,6 +58,13 @@ const ARCHITECTURES = ['amd64', 'arm64']
 function workerArchitectures({ workers }: CoordinatorState): readonly string[] {
   const able = [...workers.values()].filter(({ offer }) => offer?.platforms.includes('docker') === true)
   return ARCHITECTURES.filter(architecture => able.some(({ offer }) => offer?.arch === nodeArch(architecture)))
+}
+
+/** The images of a job whose layers travel in pieces. */
+export function listedImagesOf(spec: JobSpec): readonly Image[] {
+  return [spec, ...(spec.earlier ?? [])]
+    .flatMap(({ images = {} }) => Object.values(images))
+    .filter(image => imageParts(image).some(({ listing }) => listing !== undefined))
 }
 
 export function imagesInUse(state: CoordinatorState): ReadonlySet<string> {

@@ -34,6 +34,7 @@ import { determinismOf, uncheckedFilesOf, usesComparator } from '../../model/job
 import { BASE_CONFIDENCE } from '../../verification/worker-reputation.ts'
 import { hasPlausibleResults, isPlausibilityOnly, isSampled } from '../../model/checker-config.ts'
 import { verdictOn } from '../verification/pipeline/result-groups.ts'
+import { assetVersions } from '../../model/asset.ts'
 
 /** The accepted job spec. Receipts are shared, so the input is reduced to counts and a hash. */
 export interface JobRecipe extends Omit<JobSpec, 'source' | 'dataSource' | 'dataDestination'> {
@@ -286,6 +287,7 @@ export function readJobRecipe(text: string, chunks: number): readonly RecipeApp[
       unverified: uncheckedFilesOf(spec),
       specHash: textHash(JSON.stringify(task)),
       ignoresPosition: ignoresPosition(spec),
+      ...(task.assets && { assets: Object.fromEntries(assetVersions(task.assets)) }),
       earlierSpecHashes: recipe.revisions?.map((_, revision) => taskHashOf(specOfRevision(spec, revision), chunks))
     }
   })

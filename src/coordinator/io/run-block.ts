@@ -6,12 +6,13 @@ import { NightshiftError } from '../../model/errors.ts'
 import type { JobSpec } from '../../model/job.ts'
 import type { ImagePart } from '../../model/machine.ts'
 import type { Executor, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
-import { platformSettingsOf } from '../scheduling/task.ts'
+import { assetsOf, platformSettingsOf } from '../scheduling/task.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { Limiter } from '../../util/limits/limiter.ts'
 import { runWithCheckpoints } from '../../runtime/checkpoints/checkpointed-run.ts'
 import { maxReferenceRuns } from '../verification/local-checks.ts'
 import { pick } from '../../util/pick.ts'
+import { taskAssets } from './assets/job-assets.ts'
 
 export interface BlockRun
   extends
@@ -62,6 +63,7 @@ export async function runBlock(io: CoordinatorIo, run: BlockRun): Promise<TaskOu
     entrypoint: manifest.entrypoint,
     bundle: await blobInputs(block.files, io.blobs),
     bundleKey: block.hash,
+    assets: await taskAssets(io, assetsOf(block, run.images)),
     env: {
       ...(secrets.length === 0 || user === undefined ? {} : await io.secrets(user, secrets)),
       ...blockEnvironment(run.env)

@@ -8,6 +8,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { checkRelativePath } from '../../model/paths.ts'
 import {
   isBuiltin,
+  type AppChange,
   type Assembly,
   type AssemblyChange,
   type EngineChoice,
@@ -38,6 +39,7 @@ import { calendarOf } from '../../model/services.ts'
 import { defaultBudgetOf } from '../billing/funds.ts'
 import { pick } from '../../util/pick.ts'
 import { UNKNOWN_HASH } from '../../model/pending-hash.ts'
+import { type Pinning, requireIntact, withPinnedAssets } from './assets/job-assets.ts'
 
 /** The submitting user; default: the coordinator's owner. */
 export interface Submitter {
@@ -68,8 +70,12 @@ export async function resolveJobRequest(
   { user = io.state.config.user, id = newJobId(io.random), unsent }: Submitter = {}
 ): Promise<JobRecord> {
   const { allowWasm } = request.config
-  const search = { allowWasm, isOwner: user === io.state.config.user, unsent }
-  const app = await findBlock(io, request.app, 'app', search)
+  const pinning = { user, trust: request.config.trust, isDraft: unsent !== undefined }
+  const search = { allowWasm, isOwner: user === io.state.config.user, unsent, pinning }
+  const app = await withPinnedAssets(io, await findBlock(io, request.app, 'app', search), {
+    ...pinning,
+    ...pick(request, ['assets', 'shareAssets'])
+  })
   const spec: JobSpec = {
     name: request.name,
     description: request.description,
@@ -86,6 +92,7 @@ export async function resolveJobRequest(
   checkOpen(io, spec)
   checkPlatforms(io, spec, user)
   const images = unsent === undefined ? await resolveImages(io, blocksOf(spec), user) : undefined
+  for (const { models } of Object.values(images ?? {})) if (models !== undefined) await requireIntact(io, models)
   const isEngineKnown = unsent === undefined || !builtinEngines.isChosenByInput(request.partitioner)
   const params = {
     ...spec.params,
@@ -167,22 +174,25 @@ export async function requireUnusedId(io: CoordinatorIo, id: string): Promise<vo
 }
 
 /**
- * Resolves and validates a replacement app, and stores its task spec.
+ * Resolves and validates a replacement app or other assets for it, and stores its task spec.
  * @returns undefined if the job already runs exactly this app
  */
 export async function resolveReplacementApp(
   io: CoordinatorIo,
   job: Job,
-  name: string,
+  { app: name, ...assets }: AppChange,
   settings: JobSettings = {}
 ): Promise<ReplacementApp | undefined> {
+  if (name === undefined && Object.keys(assets.assets ?? {}).length === 0) return undefined
   const { user, chunkCount } = job.record
   const spec = specWithSettings(job.record.spec, settings)
-  const { allowWasm } = spec.config
-  const app = await findBlock(io, name, 'app', { allowWasm, isOwner: user === io.state.config.user })
+  const { allowWasm, trust } = spec.config
+  const search = { allowWasm, isOwner: user === io.state.config.user }
+  const block = name === undefined ? spec.app : await findBlock(io, name, 'app', search)
+  const app = await withPinnedAssets(io, block, { ...assets, user, trust, before: spec.app })
   const params = await validateParams(paramsTarget(app), spec.params.app, user)
   // the other blocks keep their pinned images
-  const images = await resolveImages(io, [app], user)
+  const images = name === undefined ? spec.images : await resolveImages(io, [app], user)
   const updated = { ...spec, app, params: { ...spec.params, app: params }, images: { ...spec.images, ...images } }
   checkResultChecker(io, updated)
   await checkSecrets(io, updated, user)
@@ -324,7 +334,7 @@ async function chooseEngine(
   io: CoordinatorIo,
   name: string,
   kind: 'partitioner' | 'assembler',
-  search: BlockLookup,
+  search: BlockLookup & { readonly pinning: Pinning },
   source: readonly { readonly path: string }[] = []
 ): Promise<EngineChoice> {
   const builtin = kind === 'partitioner' ? builtinEngines.partitioner(name, source) : builtinEngines.assembler(name)
@@ -346,7 +356,7 @@ async function chooseEngine(
       }
     )
   }
-  return { block }
+  return { block: await withPinnedAssets(io, block, search.pinning) }
 }
 
 async function engineParams(

@@ -20,6 +20,8 @@ import type { CoordinatorState, WorkerView } from '../state.ts'
 import { Turn } from '../turn.ts'
 import type { JobCosts } from './costs.ts'
 import { decidesItsClass } from '../verification/policy.ts'
+import type { JobDownload } from '../../model/download.ts'
+import { viewDownloads } from './downloads.ts'
 
 /** Terms of a chunk's expected cost, as decimal strings in ByteChips. */
 export type ScoreView = { readonly total: string } & Readonly<Record<keyof ScoreTerms, string>>
@@ -64,6 +66,8 @@ export interface Explanation {
   readonly waiting?: Reason
   /** the job with its predecessors and successors, oldest first; absent if it has none */
   readonly chain?: readonly ChainLink[]
+  /** the images and assets that workers are fetching */
+  readonly downloads?: readonly JobDownload[]
   readonly awarded: readonly AwardedView[]
   /**
    * workers not running the job, with their price per chunk; one without reasons is eligible and will be asked soon
@@ -99,6 +103,7 @@ export function explainJob(state: CoordinatorState, job: Job, now: number): Expl
     ...(waiting === undefined ? {} : { waiting }),
     awarded: ended ? [] : awardedViews(turn, job).filter(({ worker }) => !refusedPeers.has(worker)),
     refused,
+    ...viewDownloads(state, job, now),
     times: timesOf(job, now)
   }
 }

@@ -9,18 +9,53 @@ import { chunksAt, type Job, takesChunks } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import { slotsOf } from '../workers.ts'
 import { poolFact } from '../scheduling/pool-scans.ts'
+import { downloadMsLeft } from '../../model/download.ts'
+import { downloadsOf } from './downloads.ts'
 
 /**
- * Milliseconds until a running job's last result, rounded up. Based on its run times, its eligible workers and the
- * jobs ahead of it. Undefined until a run has been measured.
+ * Milliseconds until a running job's last result, rounded up. Based on its run times, its eligible workers, their
+ * downloads and the jobs ahead of it. Undefined until a run has been measured, and a download that it depends on.
  */
 export function timeLeft(state: CoordinatorState, job: Job, now: number): number | undefined {
   const runMs = measuredRuns(job)?.mean
   if (job.record.state !== 'RUNNING' || runMs === undefined || takesChunks(job.record)) return undefined
-  if (pendingChunks(job) === 0) return roundedUp(longestRunLeft(state, job, runMs, now))
-  const speed = poolSpeed(state, job, now)
-  if (speed === 0) return undefined
-  return roundedUp((msBefore(state, job, now) + machineMsLeft(job)) / speed + runMs / 2)
+  const waits = downloadWaits(state, job, now)
+  const ms =
+    pendingChunks(job) === 0
+      ? Math.max(longestRunLeft(state, job, runMs, now), ...waits.map(({ ms: waitMs }) => waitMs + runMs))
+      : timeToWorkOff(msBefore(state, job, now) + machineMsLeft(job), poolSpeed(state, job, now), waits) + runMs / 2
+  return Number.isFinite(ms) ? roundedUp(ms) : undefined
+}
+
+/** A worker that adds its speed only when its download is done. */
+interface DownloadWait {
+  readonly ms: number
+  readonly speed: number
+}
+
+/** Shortest first. */
+function downloadWaits(state: CoordinatorState, job: Job, now: number): readonly DownloadWait[] {
+  return [...Map.groupBy(downloadsOf(state, job, now), ({ worker }) => state.workers.get(worker))]
+    .map(([worker, downloads]) => ({
+      ms: Math.max(...downloads.map(downloadMsLeft)),
+      speed: worker === undefined ? 0 : slotsOf(worker) / paceOf(state, job, worker)
+    }))
+    .sort((a, b) => a.ms - b.ms)
+}
+
+/** @param fullSpeed of all workers, including those that wait */
+function timeToWorkOff(machineMs: number, fullSpeed: number, waits: readonly DownloadWait[]): number {
+  let speed = fullSpeed - waits.reduce((sum, wait) => sum + wait.speed, 0)
+  // what rounding leaves of a sum is no worker
+  if (speed < 1e-6) speed = 0
+  let [elapsedMs, leftMs] = [0, machineMs]
+  for (const wait of waits) {
+    if (wait.ms === Infinity || speed * (wait.ms - elapsedMs) >= leftMs) break
+    leftMs -= speed * (wait.ms - elapsedMs)
+    elapsedMs = wait.ms
+    speed += wait.speed
+  }
+  return elapsedMs + leftMs / speed
 }
 
 /** Slots of the eligible workers, weighted by their pace. */

@@ -37,6 +37,8 @@ import { announcedGpus, gpuCountOf } from '../../model/gpu.ts'
 import { DAY_MS } from '../../model/units.ts'
 import { countsOf } from '../../util/counts.ts'
 import { pick } from '../../util/pick.ts'
+import { assetsOf } from '../scheduling/task.ts'
+import { viewDownloads } from './downloads.ts'
 
 function engineName(choice: EngineChoice): string {
   return 'builtin' in choice ? choice.builtin : `${choice.block.manifest.name}@${choice.block.manifest.version}`
@@ -97,12 +99,22 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
     chunks: { total: record.chunkCount, done: record.verified, failed: record.failed, active: job.active.size },
     rate,
     ...(etaMs === undefined ? {} : { etaMs }),
+    ...viewDownloads(state, job, now),
+    ...viewAssets(record),
     cost: formatByc(paidToOthers(record) + job.owed),
     ownWork: formatByc(record.ownWork),
     budget: formatByc(record.budget),
     ...pick(record, ['executions', 'disputes', 'referenceRuns']),
     ...pick(record, ['strikes', 'outputs', 'receipt'])
   }
+}
+
+function viewAssets({ spec }: JobRecord): Pick<JobView, 'assets'> {
+  const assets = Object.entries(assetsOf(spec.app, spec.images) ?? {})
+  const views = assets.map(
+    ([slot, { label, listing, bytes }]) => [slot, { label, version: listing.sha256, bytes }] as const
+  )
+  return views.length === 0 ? {} : { assets: Object.fromEntries(views) }
 }
 
 function reuseOf({ spec: { reuse }, reused = 0, notReused }: JobRecord): Pick<JobView, 'reuse'> {

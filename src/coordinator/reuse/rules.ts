@@ -27,6 +27,7 @@ import { pick } from '../../util/pick.ts'
 import { ignoresPosition } from '../../model/chunk-position.ts'
 import { checkerConfigOf, isSampled } from '../../model/checker-config.ts'
 import { hasEarlierRules } from '../job-rules.ts'
+import { assetVersions } from '../../model/asset.ts'
 
 type Result = Omit<ReusedResult, 'index' | 'files'>
 
@@ -130,10 +131,16 @@ function whatDiffers(before: JobSpec, spec: JobSpec): ReuseObstacle | undefined 
 
 /** What runs, and on what. Limits decide only whether there is a result, and a name or version is not visible. */
 function programOf(spec: JobSpec): string {
-  const { bundleKey: _key, limits: _limits, params: _params, container, ...task } = taskOf(spec, 0)
+  const { bundleKey: _key, limits: _limits, params: _params, container, assets, ...task } = taskOf(spec, 0)
   const { manifest } = spec.app
   const image = container?.image.config.sha256
-  return JSON.stringify([task, { ...container, image }, ignoresPosition(spec), manifest.device_requirements.gpu])
+  return JSON.stringify([
+    task,
+    { ...container, image },
+    ignoresPosition(spec),
+    manifest.device_requirements.gpu,
+    assetVersions(assets)
+  ])
 }
 
 function comparesAsStrictly(before: JobSpec, spec: JobSpec): boolean {

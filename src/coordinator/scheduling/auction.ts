@@ -31,6 +31,9 @@ import { executionsWanted, isDormant, pendingChunks } from './work-left.ts'
 import { invalidatePoolFacts, isLargePool, scanIntervalMs } from './pool-scans.ts'
 import { assignGuests } from '../verification/collusion/guest-classes.ts'
 import { descriptionLine } from '../../model/invitation.ts'
+import { assetBytes, assetVersions } from '../../model/asset.ts'
+import { BoundedMap } from '../../util/bounded-map.ts'
+import { assetsOf } from './task.ts'
 
 /** Caps the validity that a bid declares. */
 const MAX_BID_MS = 60_000
@@ -93,6 +96,7 @@ function timeToAnnounce(state: CoordinatorState, job: Job, asked: readonly strin
 function announcement(state: CoordinatorState, job: Job, peer: string, pending: number) {
   const { record } = job
   const { variantArchs, ...needs } = job.needs
+  const assets = assetsOf(record.spec.app, record.spec.images)
   const description = descriptionLine(record.spec.app.manifest.description)
   return {
     jobId: record.id,
@@ -110,6 +114,7 @@ function announcement(state: CoordinatorState, job: Job, peer: string, pending: 
     maxPrice: priceCeilingFor(state, job, peer),
     appHash: record.spec.app.hash,
     appName: record.spec.app.manifest.name,
+    ...(assets && { assets: { bytes: assetBytes(assets), versions: assetVersions(assets).map(([, it]) => it) } }),
     ...(description === '' ? {} : { appDescription: description })
   }
 }
@@ -122,9 +127,13 @@ function dropStaleAwards(turn: Turn, job: Job): void {
   }
 }
 
+/** Untrusted peers can rotate their keys. */
+const MAX_ASSET_HOLDERS = 4096
+
 export function onBid(turn: Turn, worker: string, bid: Bid): void {
   const job = turn.state.jobs.get(bid.jobId)
   if (job === undefined) return
+  if (bid.hasAssets === true) (job.live.assetHolders ??= new BoundedMap(MAX_ASSET_HOLDERS)).set(worker, job.appClass)
   if (job.live.round?.number !== bid.round) return onLateBid(turn, job, worker, bid)
   addBid(job.live.round, cappedBid(turn, worker, bid), priceCeilingFor(turn.state, job, worker))
   explainRefusal(turn, job, worker)

@@ -15,6 +15,8 @@ import type { Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { isOwnOrAllowlisted, reputationOf } from '../verification/trust.ts'
+import { assetBytes } from '../../model/asset.ts'
+import { assetsOf } from './task.ts'
 
 /** Samples needed before measurements replace the submitter's estimate. */
 export const MIN_DURATION_SAMPLES = 5
@@ -108,17 +110,24 @@ function usualSpeed(state: CoordinatorState): number {
  * @param inputBytes size of that chunk, or of the first if it is not yet chosen
  */
 export function estimateOf(state: CoordinatorState, job: Job, worker: WorkerView, inputBytes: number): Estimate {
-  const image = job.record.spec.images?.[job.record.spec.app.hash]
   return estimate({
     inFlight: worker.inFlight.size,
     slots: worker.offer?.slotsTotal ?? 1,
     workMs: workMs(job) * paceOf(state, job, worker),
     inputBytes,
-    imageBytes: image === undefined || worker.warm.has(job.appClass) ? 0 : imageBytes(image),
+    imageBytes: bytesToFetch(job, worker),
     bandwidth: worker.offer?.bandwidth ?? 0,
     overheadMs: worker.overheadMs,
     kappa: calibrationOf(state, job, worker.peer).kappa
   })
+}
+
+/** Of the job's image and assets, as far as it is known that the worker lacks them. */
+function bytesToFetch({ record: { spec }, appClass, live }: Job, worker: WorkerView): number {
+  if (worker.warm.has(appClass)) return 0
+  const image = spec.images?.[spec.app.hash]
+  const hasAssets = live.assetHolders?.get(worker.peer) === appClass
+  return (image === undefined ? 0 : imageBytes(image)) + (hasAssets ? 0 : assetBytes(assetsOf(spec.app, spec.images)))
 }
 
 /** V of the score: the value of a millisecond of waiting, units. It is the same for every bid of a job. */

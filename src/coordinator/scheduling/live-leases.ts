@@ -28,9 +28,10 @@ import { excuseAbsence, isAbsent, lastSeenAt, mayStayOvernight, patienceMs } fro
 import { adopt, findLapsed } from './adoption.ts'
 import { estimatedMs } from './estimates.ts'
 import { hasFreshChunk, isAtParallelLimit, measuredRuns } from './work-left.ts'
-import { specOfRevision } from './task.ts'
+import { assetsOf, specOfRevision } from './task.ts'
 import { giveUpIfFatal, noteLostMachine } from './lost-machines.ts'
 import type { CoordinatorEvent } from '../events.ts'
+import { assetBytes } from '../../model/asset.ts'
 
 /** A worker is absent after this long without a heartbeat; see absence.ts. */
 export const LEASE_TTL_MS = 10_000
@@ -275,8 +276,9 @@ function expiryReason({ state, now }: Turn, attempt: Attempt): Reason {
 function isOverdue({ state, now }: Turn, { record }: Job, attempt: Attempt): boolean {
   if (attempt.state === 'COMMITTED') return false
   const image = record.spec.images?.[record.spec.app.hash]
-  // allow one second per megabyte for the image transfer
-  const imageMs = image === undefined ? 0 : imageBytes(image) / 1000
+  const assets = assetsOf(record.spec.app, record.spec.images)
+  // allow one second per megabyte for the transfer
+  const imageMs = ((image === undefined ? 0 : imageBytes(image)) + assetBytes(assets)) / 1000
   // messages sent during the coordinator's downtime have yet to arrive
   const timeoutMs = specOfRevision(record.spec, attempt.revision).config.taskTimeout * 1000
   const { leasedAt, awayMs = 0, lostMs = 0 } = attempt

@@ -16,6 +16,7 @@ import { type AttemptContext, type Chunk, idOf, type Job } from '../job-state.ts
 import type { Reason } from '../../model/reasons.ts'
 import { textHash } from '../../verification/sealed-file.ts'
 import type { Attempt } from '../attempt.ts'
+import { IMAGE_MODELS_SLOT, type PinnedAssets } from '../../model/asset.ts'
 
 /** A block's container or host settings; empty for other platforms. */
 export function platformSettingsOf(
@@ -31,7 +32,7 @@ export function platformSettingsOf(
   const image = images?.[hash]
   if (image === undefined) throw new NightshiftError('NS_E_INTERNAL', `no image was resolved for ${manifest.name}`)
   const { network, runtime } = manifest.platform_config
-  const { unpackedBytes: _, ...pinned } = image
+  const { unpackedBytes: _, models: _models, ...pinned } = image
   return {
     container: {
       image: pinned,
@@ -41,6 +42,12 @@ export function platformSettingsOf(
       ...(cores === undefined || cores === 0 ? {} : { cores })
     }
   }
+}
+
+/** All that a block finds in `ASSETS_DIR`: its own assets, and the models of its image. */
+export function assetsOf({ assets, hash }: Block, images: JobSpec['images']): PinnedAssets | undefined {
+  const models = images?.[hash]?.models
+  return models === undefined ? assets : { ...assets, [IMAGE_MODELS_SLOT]: models }
 }
 
 function hostTaskOf({ platform_config: config, device_requirements: { min_cpu: cores } }: Manifest): HostTask {
@@ -113,6 +120,7 @@ export function taskOf(spec: Pick<JobSpec, 'app' | 'params' | 'config' | 'images
   const { container } = platformSettingsOf(spec.app, spec.images)
   // without GPUs: workers take them from the announcement
   const host = spec.app.manifest.platform === 'host' ? hostTaskOf(spec.app.manifest) : undefined
+  const assets = assetsOf(spec.app, spec.images)
   return {
     platform: spec.app.manifest.platform,
     entrypoint: spec.app.manifest.entrypoint,
@@ -122,6 +130,7 @@ export function taskOf(spec: Pick<JobSpec, 'app' | 'params' | 'config' | 'images
     chunkCount: chunkCountFor(spec, chunkCount),
     ...(secretsOf(spec.app).length === 0 ? {} : { hasSecrets: true }),
     limits: appLimits(spec),
+    ...(assets === undefined ? {} : { assets }),
     ...(container === undefined
       ? {}
       : {

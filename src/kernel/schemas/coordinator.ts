@@ -1,4 +1,5 @@
 import {
+  assetRef,
   blockRecord,
   boolean,
   dictionary,
@@ -48,6 +49,16 @@ export const COORDINATOR_SCHEMAS = {
   'guest-block': marker,
   tag: object({ hash: text, active: boolean }),
   image: object({ image, origin: oneOf('registry', 'engine', 'import'), usedAt: number, isOwners: flag }),
+  asset: object({
+    user: text,
+    name: optional(text),
+    ref: assetRef,
+    source: text,
+    isPublic: flag,
+    isReplaced: flag,
+    pushedAt: number,
+    hubHashes: optional(list(tuple([text, text])))
+  }),
 
   // workers
   reputation: object({

@@ -47,14 +47,22 @@ const signed = { body: text, signature: text }
 export const paymentReceipt = object({ ...signed, countersignature: Type.Optional(text) })
 export const equivocationProof = object({ payer: text, first: object(signed), second: object(signed) })
 
+export const assetRef = object({
+  label: text,
+  listing: blob,
+  bytes: number,
+  origins: Type.Optional(Type.Array(object({ prefix: text, url: text })))
+})
+const imagePart = object({ sha256: text, size: number, listing: Type.Optional(blob) })
 export const image = object({
   reference: text,
-  config: blob,
-  layers: Type.Array(blob),
+  config: imagePart,
+  layers: Type.Array(imagePart),
   architecture: text,
   registry: Type.Optional(boolean),
   unpackedBytes: Type.Optional(number),
-  variants: Type.Optional(Type.Array(object({ config: blob, layers: Type.Array(blob), architecture: text })))
+  models: Type.Optional(assetRef),
+  variants: Type.Optional(Type.Array(object({ config: imagePart, layers: Type.Array(imagePart), architecture: text })))
 })
 export const blockRecord = object({
   manifest: opaque,
@@ -62,5 +70,6 @@ export const blockRecord = object({
   hash: text,
   paramsSchema: Type.Optional(opaque),
   isMembersContainer: flag,
+  assets: Type.Optional(dictionary(assetRef)),
   imageOverrides: Type.Optional(Type.Array(text))
 })

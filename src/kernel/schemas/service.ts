@@ -107,6 +107,8 @@ export const SERVICE_SCHEMAS = {
     after: optional(list(text)),
     inputFrom: optional(text),
     reuse: optional(text),
+    assets: optional(dictionary(text)),
+    shareAssets: optional(boolean),
     isStarted: flag,
     jobBytes: optional(number)
   }),

@@ -10,12 +10,15 @@ import { type OpenBlobStore, openBlobStore } from '../../storage/blob-store.ts'
 import { ignoreMissing } from '../../util/fallible.ts'
 import { countEntries, type EntryCounts } from './entry-counts.ts'
 import { linkTree, measureTree } from './copy-tree.ts'
+import { LayerPieces } from '../../storage/pieces/layer-pieces.ts'
+import { PULLS_DIR } from '../../coordinator/io/assets/pull-asset.ts'
+import { TREE_STORES_DIR } from '../../storage/pieces/tree-store.ts'
 
 const SNAPSHOTS_DIR = 'snapshots'
 /** A snapshot that its `backup` command has not removed after this long is abandoned. */
 const ABANDONED_MS = 24 * 3_600_000
 /** Besides the database and the blobs. The rest is scratch space, or is rebuilt like the mirror. */
-const KEPT_DIRECTORIES = ['lent', 'uploads', 'archive', 'logs', 'page']
+const KEPT_DIRECTORIES = ['lent', 'uploads', 'archive', 'logs', 'page', TREE_STORES_DIR]
 /** Files that describe the running process. */
 const PROCESS_FILE = /^(api\.json|node\.log.*)$/
 const BLOB_CONCURRENCY = 16
@@ -129,5 +132,6 @@ export class Snapshots {
       const source = await realpath(join(this.#dataDir, name)).catch(ignoreMissing)
       if (source !== undefined) await linkTree(source, join(dir, name))
     }
+    for (const name of [LayerPieces.DIR, PULLS_DIR]) await removeTree(join(dir, TREE_STORES_DIR, name))
   }
 }

@@ -186,6 +186,7 @@ export class DirectContainers implements ContainerBackend {
 
   async close(): Promise<void> {
     this.images.close()
+    await this.#apps.assets.close()
     await this.#shared.close()
   }
 

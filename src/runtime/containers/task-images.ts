@@ -341,6 +341,8 @@ export class TaskImages {
         : undefined
     let reachable = registry !== undefined
     return async (part, signal) => {
+      if (part.listing !== undefined && source !== undefined)
+        return await source(part, signal, registry?.rangeReader(reference, `sha256:${part.sha256}`))
       if (registry !== undefined && reachable) {
         try {
           return await registry.blob(reference, `sha256:${part.sha256}`, signal)

@@ -124,6 +124,7 @@ export async function openWorkspace(options: WorkspaceOptions, signal: AbortSign
 export async function closeWorkspace(workspace: Workspace): Promise<void> {
   workspace.images.close()
   workspace.stopWatchdog()
+  await workspace.apps.assets.close()
   await workspace.egress?.close()
 }
 

@@ -120,6 +120,8 @@ export function cpuMsOf(stat: string): number {
 export async function dirSize(dir: string, excluded: readonly string[], signal: AbortSignal): Promise<number> {
   let bytes = 0
   const pending = [dir]
+  // tasks get hard links to stored files
+  const linked = new Set<number>()
   for (let next = pending.pop(); next !== undefined; next = pending.pop()) {
     signal.throwIfAborted()
     for await (const entry of (await opendir(next).catch(ignoreUnreadable)) ?? []) {
@@ -128,7 +130,9 @@ export async function dirSize(dir: string, excluded: readonly string[], signal: 
       const path = join(next, entry.name)
       if (entry.isDirectory() && !excluded.includes(path)) pending.push(path)
       const file = entry.isFile() ? await lstat(path).catch(ignoreUnreadable) : undefined
-      if (file !== undefined) bytes += Math.min(file.size, file.blocks * 512)
+      if (file === undefined || linked.has(file.ino)) continue
+      if (file.nlink > 1) linked.add(file.ino)
+      bytes += Math.min(file.size, file.blocks * 512)
     }
   }
   return bytes

@@ -234,7 +234,7 @@ function parse(bytes: Buffer): unknown {
   }
 }
 
-interface ArchiveSource {
+export interface ArchiveSource {
   readonly config: Uint8Array
   /** returns the bytes of a layer; called for one layer at a time, lowest first */
   readonly layer: (part: ImagePart, index: number) => Promise<AsyncIterable<Uint8Array>> | AsyncIterable<Uint8Array>

@@ -2,15 +2,17 @@ import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { totalSize } from '../../model/files.ts'
-import { type Image, imageParts, type ImageVariant, type ImagePart } from '../../model/machine.ts'
+import { type Image, imageBytes, imageParts, type ImageVariant, type ImagePart } from '../../model/machine.ts'
 import { comparePaths } from '../../model/paths.ts'
 import type { DurableBlobStore, Store } from '../../model/services.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
-import { packArchive, readArchive } from './archive.ts'
+import { readArchive } from './archive.ts'
 import { formatReference, type ImageReference, parseReference } from './references.ts'
 import { type Credentials, isLoopback, RateLimited, RegistryClient } from './registry.ts'
 import { withProgress, type Pull, pullVariant } from './pull.ts'
 import { findDockerLogin } from './docker-login.ts'
+import type { AssetRef } from '../../model/asset.ts'
+import { archiveWithModels, type ModelFile } from './models-layer.ts'
 
 const PREFIX = 'image/'
 const AFTER = 'image0'
@@ -174,23 +176,39 @@ export class ImageLibrary {
   }
 
   /** Imports an archive as `name`. Its embedded name is ignored, since it could shadow an image that jobs use. */
-  async import(tar: AsyncIterable<Uint8Array>, name: string, signal: AbortSignal): Promise<Image> {
+  async import(tar: AsyncIterable<Uint8Array>, name: string, signal: AbortSignal, models?: AssetRef): Promise<Image> {
     const { blobs, maxBytes, architecture } = this.#options
     const read = await readArchive(tar, blobs, { maxBytes, architecture, signal })
-    const image = imageOf(formatReference(parseReference(name)), read)
+    return await this.#storeImport(name, read, models)
+  }
+
+  /**
+   * Like `import`, for an image that is here under any name.
+   * @param id hex digest of its config
+   * @throws NS_E_IMAGE if there is none
+   */
+  async alias(id: string, name: string, models?: AssetRef): Promise<Image> {
+    for (const { image } of await this.list())
+      if (image.config.sha256 === id && (await this.#findComplete(image.reference)) !== undefined)
+        return await this.#storeImport(name, { unpackedBytes: imageBytes(image), ...image }, models)
+    throw new NightshiftError('NS_E_IMAGE', `there is no image sha256:${id} here`, { remedy: 'upload it' })
+  }
+
+  async #storeImport(name: string, read: Parameters<typeof imageOf>[1], models: AssetRef | undefined): Promise<Image> {
+    const image = { ...imageOf(formatReference(parseReference(name)), read), ...(models && { models }) }
     await this.#storeAndEvict({ image, origin: 'import', usedAt: this.#options.now() })
     return image
   }
 
   /**
    * Exports an image in `docker save` format.
+   * @param models the files of its `models`, which become a layer; without them the archive has the image's own id
    * @throws NS_E_IMAGE if it is not stored
    */
-  async export(name: string, signal: AbortSignal): Promise<AsyncIterable<Uint8Array>> {
+  async export(name: string, signal: AbortSignal, models?: readonly ModelFile[]): Promise<AsyncIterable<Uint8Array>> {
     const { image } = await this.#find(name)
     const config = await buffer(Readable.from(this.#options.blobs.open(image.config.sha256)))
-    return packArchive(image, image.reference, { config, layer: part => this.part(part), signal })
-      .stream as unknown as AsyncIterable<Uint8Array>
+    return archiveWithModels(image, image.reference, { config, layer: part => this.part(part), signal }, models)
   }
 
   /** @throws NS_E_IMAGE if it is not stored */

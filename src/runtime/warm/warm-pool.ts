@@ -228,7 +228,7 @@ function withTimeSpent(outcome: TaskOutcome, spentMs: number): TaskOutcome {
 /** Chunks share a process only if all this is equal. The variables include the job id, parameters and secrets. */
 function reuseKey(task: Task, { tenant }: TaskIo): string {
   const { isTrusted, platform, bundleKey, entrypoint, env, container, host, limits, cpus, userCache } = task
-  const sandbox = [platform, container, host, limits.memoryMiB, cpus, userCache?.key]
+  const sandbox = [platform, container, host, limits.memoryMiB, cpus, userCache?.key, task.assets?.key]
   const parts = [tenant, isTrusted, bundleKey, entrypoint, setupVariables(env), ...sandbox]
   return createHash('sha256').update(JSON.stringify(parts)).digest('hex')
 }

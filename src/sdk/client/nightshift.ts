@@ -12,6 +12,7 @@ import { pushBlock } from './uploads.ts'
 import { LIST_PAGE_SIZE, Jobs } from './jobs-api.ts'
 import { OpenJob } from './open-job.ts'
 import { requireSameProtocol } from './protocol-check.ts'
+import { Assets } from './assets-api.ts'
 
 interface Options {
   readonly signal?: AbortSignal | undefined
@@ -26,6 +27,7 @@ export class Nightshift extends ApiClient {
   readonly jobs = new Jobs(this)
   /** apps, partitioners and assemblers */
   readonly blocks = new Blocks(this)
+  readonly assets = new Assets(this)
   readonly wallet = new Wallet(this)
   /** returns a client for the same coordinator after a disconnect or restart */
   readonly reconnect: () => Promise<Nightshift>

@@ -10,10 +10,11 @@ import { sendableBlock, type SendOptions, uploadInput } from './sending.ts'
 import type { JobView } from '../../model/job-view.ts'
 import { withTreeDetails } from '../../data/engines/tree-details.ts'
 import { openSource } from '../../data/sources/input-files.ts'
+import { draftAssets, pushSources, withSharingApproval } from '../assets/push-asset.ts'
 
 const BLOCK_KINDS = ['app', 'partitioner', 'assembler'] as const
 
-/** A job whose blocks and input may still be on this machine. */
+/** A job whose blocks, assets and input may still be on this machine. */
 export type LocalJob = Omit<JobRequest, BlockKind> & { readonly [Kind in BlockKind]?: string | BlockDirectory } & {
   /** a file, a directory, `-` for standard input, `job:ID` for a job's output, or the data itself */
   readonly input?: string | Uint8Array | AsyncIterable<Uint8Array> | undefined
@@ -23,6 +24,8 @@ export type LocalJob = Omit<JobRequest, BlockKind> & { readonly [Kind in BlockKi
 export type JobIntent = Pick<JobRequest, 'run' | 'jobId'>
 
 interface BuildOptions extends SendOptions {
+  /** the stored secret for assets from a URL or a bucket */
+  readonly secret?: string | undefined
   /** has the coordinator check the request first; absent if the uploads are not for a whole job */
   readonly intent: JobIntent | undefined
   /** throws if a directory must not go to this coordinator */
@@ -49,7 +52,14 @@ export async function buildJob(client: ApiClient, job: LocalJob, options: BuildO
     await options.onBlock?.(kind, sent)
     dirs.set(kind, sent)
   }
-  if (options.intent !== undefined) await new Jobs(client).check({ ...request, ...options.intent }, dirs)
+  const sources = request.assets
+  if (options.intent !== undefined) {
+    const draft = { ...request, ...options.intent, assets: sources && (await draftAssets(sources, options)) }
+    const check = async (shareAssets?: boolean): Promise<void> =>
+      await new Jobs(client).check({ ...draft, shareAssets }, dirs)
+    request.shareAssets = (await withSharingApproval(options.frontend, request.shareAssets, check)).shareAssets
+  }
+  if (sources !== undefined) request.assets = await pushSources(options.frontend, client, sources, options)
   if (job.config?.allowWasm !== true)
     for (const blockDir of dirs.values()) await provideImageOf(client, blockDir, options)
   const repeated = await repeatedJob(client, job)

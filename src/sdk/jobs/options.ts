@@ -12,6 +12,9 @@ export interface JobOptions extends Readonly<Partial<Pick<JobConfig, Exclude<Fla
   /** the job whose results are taken over */
   readonly reuse?: string
   readonly hidden?: boolean
+  /** SLOT=SOURCE */
+  readonly asset?: readonly string[]
+  readonly shareAssets?: boolean
   /** the stored secret for an input or output URL */
   readonly secret?: string
   readonly outSecret?: string

@@ -31,6 +31,7 @@ import { localPathsOf } from './local-paths.ts'
 import { FLAG_SETTINGS, type JobConfig, settingsWith } from '../../model/job-settings.ts'
 import { pick } from '../../util/pick.ts'
 import { fetchTemplate } from './stored-templates.ts'
+import { parseAssetOptions } from '../../model/asset.ts'
 
 /** A job that was read and validated locally, but not uploaded yet. */
 export interface PreparedJob {
@@ -222,7 +223,7 @@ export async function uploadJob(
   const defaults = templateDefaults(template, options)
   const dataSource = input === undefined ? defaults.dataSource : locationOf(input, secret)
   const dataDestination = out === undefined ? defaults.dataDestination : locationOf(out, outSecret)
-  if (secret !== undefined && dataSource === undefined && dataDestination === undefined)
+  if (secret !== undefined && dataSource === undefined && dataDestination === undefined && options.asset === undefined)
     throw new NightshiftError('NS_E_USAGE', '--secret is for addresses, and neither --input nor --out is one', {
       remedy: 'leave it out, or name an address such as s3://BUCKET/PATH'
     })
@@ -233,6 +234,8 @@ export async function uploadJob(
     input: dataSource === undefined ? input : undefined,
     after: options.after && [...options.after],
     reuse: options.reuse,
+    assets: parseAssetOptions(options.asset),
+    shareAssets: options.shareAssets,
     dataSource,
     dataDestination,
     config: { ...defaults.config, ...typedSettings(options) }
@@ -242,6 +245,7 @@ export async function uploadJob(
     frontend,
     out: dataDestination === undefined ? out : undefined,
     hidden: options.hidden,
+    secret,
     trust: options.trust,
     signal,
     approve: async dir => await approveSharing(frontend, client, dir, signal),

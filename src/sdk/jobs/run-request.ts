@@ -19,6 +19,8 @@ export interface RunRequest extends Omit<JobRequest, 'jobId' | 'run' | 'files'> 
   readonly input?: string | Uint8Array | AsyncIterable<Uint8Array>
   /** a URL such as `s3://bucket/results/`; by default the coordinator stores the output */
   readonly output?: string
+  /** by directory below `ASSETS_DIR`: an asset's name, a path such as `./checkpoint`, `hf:OWNER/NAME` or a URL */
+  readonly assets?: Record<string, string>
   /** the stored secret for these URLs */
   readonly secret?: string
   /** whether untrusted machines get hidden files of the input and app; if there are some, it must be given */
@@ -67,6 +69,7 @@ export async function requestOf(
     intent,
     frontend: UNATTENDED,
     hidden,
+    secret,
     trust: request.config?.trust,
     approve: async block => (allowProcessIsolation === true ? undefined : await requireIsolation(client, block)),
     onPullError: warnOfPull

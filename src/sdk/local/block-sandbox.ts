@@ -27,7 +27,7 @@ import type {
 import { deadline } from '../../util/deadline.ts'
 import { createLogger } from '../../util/logger.ts'
 import { recipeOf, imageTools } from '../images.ts'
-import type { ImageArchiveSource } from '../imported-images.ts'
+import type { ImageArchive, ImageArchiveSource } from '../imported-images.ts'
 import { gpuRequestOf } from '../../model/device-requirements.ts'
 import { GpuPool } from '../../runtime/gpus/pool.ts'
 import { probeGpus } from '../../runtime/hardware/gpus/probe.ts'
@@ -42,6 +42,11 @@ import { LocalImages } from './local-images.ts'
 import type { MachineVariant } from './machine-variants.ts'
 import { checkerConfigOf, withCheckerRequirements } from '../../model/checker-config.ts'
 import { resultCheckerLimits } from '../../data/blocks/result-checker.ts'
+import { type AssetSources, assetsNamedBy, IMAGE_MODELS_SLOT, noAssetsOn } from '../../model/asset.ts'
+import { type LocalFile, localInputFiles } from '../../storage/pieces/local-files.ts'
+import type { ApiClient } from '../client/api-client.ts'
+import { findCoordinator } from '../client/connect.ts'
+import { LocalAssets } from './local-assets.ts'
 
 export interface SandboxRun {
   readonly params: Readonly<Record<string, unknown>>
@@ -71,7 +76,7 @@ export interface BlockSandbox {
   readonly close: () => Promise<void>
 }
 
-interface SandboxOptions extends Pick<RunnerOptions, 'images'> {
+interface SandboxOptions extends Pick<RunnerOptions, 'images' | 'assets'> {
   readonly allowWasm: boolean
   readonly timeoutS: number
   readonly memoryMiB: number
@@ -89,7 +94,7 @@ const IO_DIRECTORIES: Readonly<Record<BlockKind, { input: Task['input']['directo
 export async function openBlockSandbox(
   frontend: Frontend,
   blockDir: Omit<BlockDirectory, 'dir'> & Pick<RunnerOptions, 'dir'>,
-  { allowWasm, timeoutS, memoryMiB, allowProcessIsolation, images }: SandboxOptions
+  { allowWasm, timeoutS, memoryMiB, allowProcessIsolation, images, assets }: SandboxOptions
 ): Promise<BlockSandbox> {
   const { manifest } = blockDir.block
   const platform = choosePlatform(manifest, allowWasm, why =>
@@ -103,7 +108,8 @@ export async function openBlockSandbox(
     limits: { wallMs: timeoutS * 1000, memoryMiB, outputBytes: 2048 * MIB, outputFiles: 100_000, logBytes: MIB },
     allowProcessIsolation,
     dir: blockDir.dir,
-    images
+    images,
+    assets
   })
   const run = async (given: SandboxRun, signal?: AbortSignal): Promise<SandboxResult> => {
     const params = await validateParams({ name: block.manifest.name, paramsSchema: block.paramsSchema }, given.params)
@@ -141,6 +147,15 @@ interface RunnerOptions {
   /** the block's directory, which may contain an image recipe */
   readonly dir?: string
   readonly images?: ImageArchiveSource | undefined
+  readonly assets?: AssetOptions | undefined
+}
+
+interface AssetOptions {
+  /** to the coordinator that has the assets which are given by name */
+  readonly connect: () => Promise<ApiClient>
+  /** those of a job, instead of what the manifest and the image name now */
+  readonly pinned?: AssetSources | undefined
+  readonly typed?: AssetSources | undefined
 }
 
 interface BlockRun
@@ -173,7 +188,14 @@ export async function openBlockRunner(
 ): Promise<BlockRunner> {
   const { limits } = options
   const { platform, type: kind } = block.manifest
-  const { executor, container, imagePart, advice, close } = await openExecutor(frontend, block, options)
+  const opened = await openExecutor(frontend, block, options)
+  const { executor, container, imagePart, advice } = opened
+  const local = new LocalAssets(frontend, options.assets?.connect ?? (async () => await findCoordinator()))
+  const close = async (): Promise<void> => await opened.close().finally(async () => await local.close())
+  const assets = await assetsFor(block, opened, local, options.assets).catch(async (error: unknown) => {
+    await close()
+    throw error
+  })
   const pool = new WarmPool({ slots: 1, memoryMiB: () => Infinity })
   const taskOf = (given: Omit<BlockRun, 'collect'>): Task => ({
     id: given.chunk.taskId,
@@ -182,6 +204,7 @@ export async function openBlockRunner(
     entrypoint: given.checker ?? block.manifest.entrypoint,
     bundle,
     bundleKey: block.hash,
+    assets,
     input: { directory: IO_DIRECTORIES[kind].input, files: given.input },
     output: IO_DIRECTORIES[kind].output,
     env: { ...blockEnvironment({ ...given.chunk, kind }), ...given.variant?.env },
@@ -230,6 +253,23 @@ export async function openBlockRunner(
   }
 }
 
+async function assetsFor(
+  { manifest }: Block,
+  { models }: OpenExecutor,
+  local: LocalAssets,
+  { pinned, typed }: Omit<AssetOptions, 'connect'> = {}
+): Promise<Task['assets']> {
+  const named: Record<string, string> = { ...assetsNamedBy(manifest), ...pinned }
+  if (typeof models === 'string') named[IMAGE_MODELS_SLOT] ??= `sha256:${models}`
+  if (typeof models === 'object') delete named[IMAGE_MODELS_SLOT]
+  if (!hasShell(manifest.platform) && Object.keys({ ...named, ...typed }).length > 0) throw noAssetsOn(manifest)
+  const files = [
+    ...(await local.files(named, typed)),
+    ...(typeof models === 'object' ? localInputFiles(models, IMAGE_MODELS_SLOT) : [])
+  ]
+  return files.length === 0 ? undefined : { key: 'test', files }
+}
+
 function testChunk(block: Block): NonNullable<SandboxRun['chunk']> {
   const ids = { jobId: 'j-test', taskId: 't-test' }
   if (block.manifest.type !== 'app') return ids
@@ -240,6 +280,8 @@ interface OpenExecutor {
   readonly executor: Executor
   readonly container?: ContainerTask
   readonly imagePart?: NonNullable<TaskIo['imagePart']>
+  /** of the image's recipe: the files, or the version that a coordinator has */
+  readonly models?: readonly LocalFile[] | string | undefined
   /** what may help if the block fails */
   readonly advice?: string | undefined
   readonly close: () => Promise<void>
@@ -296,7 +338,7 @@ async function openContainerExecutor(
     const recipe = blockDir === undefined ? undefined : await recipeOf(blockDir, container)
     const { signal } = new AbortController()
     const built = recipe && (await imageTools(frontend).makeImage(container, recipe, signal))
-    const archive =
+    const archive: ImageArchive | undefined =
       built === undefined
         ? await images?.(block.manifest)
         : { id: built.id, open: () => Promise.resolve(built.archive(container, signal)) }
@@ -305,7 +347,8 @@ async function openContainerExecutor(
       for (const text of await local.differences(image)) frontend.say(`note: unlike in Docker, ${text}`)
     const task = platformSettingsOf(block, { [block.hash]: image }).container
     const imagePart: OpenExecutor['imagePart'] = part => Promise.resolve(local.library.part(part))
-    return { executor, container: task, imagePart, advice: installAdvice(recipe), close }
+    const models = built === undefined ? archive?.models : built.models?.files
+    return { executor, container: task, imagePart, models, advice: installAdvice(recipe), close }
   } catch (error) {
     await close()
     throw error

@@ -38,7 +38,8 @@ export async function testExample(frontend: Frontend, dir: BlockDirectory, clien
     timeoutS: SELF_TEST_TIMEOUT_S,
     memoryMiB,
     allowProcessIsolation: false,
-    images: client && importedImages(client)
+    images: client && importedImages(client),
+    assets: client && { connect: () => Promise.resolve(client) }
   }).catch((error: unknown) => notTested(errorMessage(error)))
   if (sandbox === undefined) return
   try {

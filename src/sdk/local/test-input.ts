@@ -18,6 +18,7 @@ import { formatBytes } from '../../util/format.ts'
 import type { SandboxRun } from './block-sandbox.ts'
 import { fileBytes } from '../../fs/read-file.ts'
 import type { Frontend } from '../frontend.ts'
+import type { AssetChoices } from '../../model/asset.ts'
 
 export interface TestSource {
   readonly input?: string
@@ -30,6 +31,8 @@ export interface TestSource {
 export interface TestInput extends Pick<SandboxRun, 'params' | 'input' | 'chunk'> {
   readonly allowWasm?: boolean
   readonly timeoutMs?: number
+  /** the versions that the chunk has run with */
+  readonly assets?: AssetChoices | undefined
   readonly close: () => Promise<void>
 }
 
@@ -68,7 +71,7 @@ async function openJobChunk(
   if (id === undefined) throw refusal(`"${name}" is not a chunk`)
   const client = await findCoordinator(data)
   const chunk = await client.jobs.chunk(id, Number(index))
-  const { environment, allowWasm, timeoutMs } = chunk
+  const { environment, allowWasm, timeoutMs, assets } = chunk
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-chunk-'))
   const close = async (): Promise<void> => await rm(dir, { recursive: true, force: true })
   try {
@@ -82,6 +85,7 @@ async function openJobChunk(
       input: [{ path: 'data.bin', size: chunk.input.size, content: { hostPath } }],
       allowWasm,
       timeoutMs,
+      assets,
       close
     }
   } catch (error) {

@@ -36,6 +36,7 @@ import { approveOnce } from '../approval/approve.ts'
 import { networkCapabilities } from '../approval/capabilities.ts'
 import { ignoresPosition } from '../../model/chunk-position.ts'
 import { isBuiltin } from '../../model/job.ts'
+import { pinnedChoices } from '../../model/asset.ts'
 
 /** Where to find a job's app and input for a rerun. */
 export interface RerunSources {
@@ -354,7 +355,8 @@ async function openRunner(
 ): Promise<ChunkRunner> {
   const task = taskOf(recipe, statement.chunks)
   const { limits } = task
-  const options = { limits, allowProcessIsolation, images: importedImagesIfAvailable(data, frontend) }
+  const assets = { connect: async () => await findCoordinator(data), pinned: pinnedChoices(task.assets) }
+  const options = { limits, allowProcessIsolation, assets, images: importedImagesIfAvailable(data, frontend) }
   const runner = await openBlockRunner(frontend, recipe.app, bundle, options)
   if (runner.image?.config.sha256 !== provenanceHashesOf(task).imageDigest) {
     await runner.close()

@@ -195,6 +195,8 @@ export interface Conditions {
   readonly trafficBytes: number
   /** disk space of content, images and results, bytes */
   readonly diskBytes: number
+  /** the part of that which assets take */
+  readonly assetBytes?: number
 }
 
 /** Before the first poll the machine is assumed idle. */

@@ -1,11 +1,18 @@
 import { readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { afterEach, describe, expect, it, vi } from 'vitest'
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { ModelHub } from '../../../src/runtime/images/recipes/model-hub.ts'
 import { placeModel } from '../../../src/runtime/images/recipes/models.ts'
 import { folder } from '../../support/folder.ts'
+import { ModelCache } from '../../../src/runtime/images/recipes/model-cache.ts'
 
-const options = { signal: new AbortController().signal, report: () => undefined }
+const control = { signal: new AbortController().signal, report: () => undefined }
+let options: Parameters<typeof placeModel>[3]
+
+beforeEach(async () => {
+  const cacheDir = await folder()
+  options = { ...control, cacheDir, cache: new ModelCache(cacheDir, control) }
+})
 
 afterEach(() => {
   vi.unstubAllEnvs()

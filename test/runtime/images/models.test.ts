@@ -9,8 +9,15 @@ import { ModelHub } from '../../../src/runtime/images/recipes/model-hub.ts'
 import { dirState, placeModel } from '../../../src/runtime/images/recipes/models.ts'
 import { completeRecipe } from '../../../src/runtime/images/recipes/recipe.ts'
 import { folder } from '../../support/folder.ts'
+import { ModelCache } from '../../../src/runtime/images/recipes/model-cache.ts'
 
-const options = { signal: new AbortController().signal, report: () => undefined }
+const control = { signal: new AbortController().signal, report: () => undefined }
+let options: Parameters<typeof placeModel>[3]
+
+beforeEach(async () => {
+  const cacheDir = await folder()
+  options = { ...control, cacheDir, cache: new ModelCache(cacheDir, control) }
+})
 
 afterEach(() => {
   vi.unstubAllEnvs()
@@ -80,7 +87,7 @@ describe('a faulty model hub', () => {
 
   it('has an interrupted download resumed, for one weight format only', async () => {
     const dir = await folder()
-    expect(await new ModelHub(options).fetch('me/mine@v1', undefined, dir)).toBe(commit)
+    expect(await new ModelHub(options).fetch('me/mine@v1', undefined, dir)).toMatchObject({ commit })
     expect(await readdir(dir)).toEqual(['model.safetensors'])
     expect((await readFile(join(dir, 'model.safetensors'))).equals(weights)).toBe(true)
     expect(asked[0]).toBe('/api/models/me/mine/revision/v1')

@@ -1,4 +1,5 @@
 import { randomBytes } from 'node:crypto'
+import { resolve } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { createSemaphore, mapLimited } from '../../../util/limits/semaphore.ts'
 import { requestWithReconnect, type ReconnectOptions, followLogs } from '../../../sdk/client/follow.ts'
@@ -31,6 +32,7 @@ import { pick } from '../../../util/pick.ts'
 import { jobEnded } from '../../../model/states.ts'
 import { HALTED } from '../halt.ts'
 import { ignoreCodes } from '../../../util/fallible.ts'
+import { ASSET_REFERENCE, type AssetChoices } from '../../../model/asset.ts'
 
 /** Commands per slot that run alone first, to measure how long one takes. */
 const TRIALS_PER_SLOT = 2
@@ -60,6 +62,7 @@ export class ChunkJobs<C extends FilledCommand> {
   readonly #running = new Set<string>()
   /** the globs of `check` that none of the ended jobs has matched */
   #unmatched: readonly string[] | undefined
+  #assets: AssetChoices | undefined
 
   private constructor(client: JobClient, request: CommandRequest<C>, session: CommandSession<C>, cluster: Cluster) {
     this.#request = request
@@ -111,6 +114,7 @@ export class ChunkJobs<C extends FilledCommand> {
       const left = tasks.filter(task => !session.hasResult(task))
       if (left.length === 0) return
       await this.#provideImage()
+      await this.#provideAssets()
       await this.#runAll(left)
       if (this.#unmatched?.length && session.counts.succeeded > 0) throw unmatchedChecksError(this.#unmatched)
     } catch (error) {
@@ -161,6 +165,20 @@ export class ChunkJobs<C extends FilledCommand> {
     const client = await this.#following.connect()
     await (events.provideImage?.(name, recipeDir, signal) ??
       imageTools(UNATTENDED).provideImage(client, name, recipeDir, signal))
+  }
+
+  async #provideAssets(): Promise<void> {
+    const { assets, cwd } = this.#request
+    if (assets === undefined) return
+    const { isRemoteSource, pinVersions, pushSources } = await import('../../../sdk/assets/push-asset.ts')
+    const isPath = (source: string): boolean => !ASSET_REFERENCE.test(source) && !isRemoteSource(source)
+    const sources = Object.entries(assets).map(
+      ([slot, source]) => [slot, isPath(source) ? resolve(cwd, source) : source] as const
+    )
+    const { signal } = this.#session
+    this.#assets = await requestWithReconnect(this.#following, async client => {
+      return await pinVersions(client, await pushSources(UNATTENDED, client, Object.fromEntries(sources), { signal }))
+    })
   }
 
   async #runAll(tasks: readonly PlannedTask<C>[]): Promise<void> {
@@ -279,6 +297,8 @@ export class ChunkJobs<C extends FilledCommand> {
       partitioner: 'passthrough',
       assembler: 'passthrough',
       params: { partitioner: {}, app: {}, assembler: {} },
+      assets: this.#assets,
+      shareAssets: request.shareAssets,
       config
     }
     await requestWithReconnect(this.#following, async connected => {

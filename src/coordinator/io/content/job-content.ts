@@ -32,6 +32,8 @@ import { listedOutputs } from './output-list.ts'
 import { expireOldUploads, revokeContentAccess, isAwaitedUpload, isOverdue, markUploadsUsed } from './user-content.ts'
 import { hasResults } from '../../kept-results.ts'
 import { filesOfClaim } from '../../billing/back-pay.ts'
+import { versionsInUse } from '../assets/job-assets.ts'
+import { removeAbandonedPulls } from '../assets/pull-asset.ts'
 
 const DELETE_BATCH = 256
 
@@ -84,6 +86,25 @@ export async function collectContentGarbage(io: CoordinatorIo, signal: AbortSign
   await deleteLooseBlocks(io)
   await deleteLooseContent(io)
   await expireOldUploads(io, signal)
+  await deleteUnusedTrees(io)
+}
+
+async function deleteUnusedTrees(io: CoordinatorIo): Promise<void> {
+  const versions = await versionsInUse(io)
+  await io.assets.collectGarbage(version => versions.has(version))
+  await removeAbandonedPulls(io)
+  const layers = new Set((await imagesToKeep(io)).flatMap(imageParts).map(({ sha256 }) => sha256))
+  await io.layers.collectGarbage(layer => layers.has(layer))
+}
+
+/** Those of the library, and those of unfinished jobs, since their tags may have moved. */
+async function imagesToKeep({ images, state }: CoordinatorIo): Promise<readonly Image[]> {
+  const listed = (await images.list()).map(({ image }) => image)
+  const specs = [...state.jobs.values()].flatMap(({ record }) => (jobFinal(record) ? [] : [record.spec]))
+  return [
+    ...listed,
+    ...specs.flatMap(spec => [spec, ...(spec.earlier ?? [])]).flatMap(it => Object.values(it.images ?? {}))
+  ]
 }
 
 const ORPHAN_BATCH = 100_000
@@ -338,16 +359,9 @@ async function addContentInUse(io: CoordinatorIo, used: HashSet): Promise<void> 
   for await (const [key, files] of OUTPUTS.entries(store))
     if (state.jobs.has(key.split('/')[0] ?? '')) for (const { sha256 } of files) used.add(sha256)
   for (const claim of state.claims.values()) for (const { sha256 } of filesOfClaim(claim)) used.add(sha256)
-  const addImage = (image: Image): void => {
-    for (const { sha256 } of imageParts(image)) used.add(sha256)
-  }
-  for (const { image } of await io.images.list()) addImage(image)
+  for (const { sha256 } of (await imagesToKeep(io)).flatMap(imageParts)) used.add(sha256)
   for (const { record } of state.jobs.values()) {
     if (record.receipt !== undefined) used.add(record.receipt.sha256)
-    // the image tags may have moved since
-    if (!jobFinal(record))
-      for (const { images = {} } of [record.spec, ...(record.spec.earlier ?? [])])
-        Object.values(images).forEach(addImage)
     if (jobFinal(record) && !lacksChunks(record)) continue
     for (const { last } of record.spec.earlier ?? []) if (last !== undefined) used.add(last.task.sha256)
     for await (const { sha256 } of neededBy(io, record)) used.add(sha256)

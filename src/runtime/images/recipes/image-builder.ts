@@ -2,7 +2,7 @@ import { spawn } from 'node:child_process'
 import { createHash, type Hash } from 'node:crypto'
 import { once } from 'node:events'
 import { createReadStream, createWriteStream } from 'node:fs'
-import { mkdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
+import { mkdir, readFile, rename, rm, stat, symlink, utimes, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { type Readable, Transform } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
@@ -10,12 +10,12 @@ import { createGzip } from 'node:zlib'
 import { NightshiftError } from '../../../model/errors.ts'
 import { type Image, imageArchitecture, imageBytes, type ImagePart } from '../../../model/machine.ts'
 import { createScratchDirectory } from '../../../fs/scratch-directory.ts'
-import { packArchive } from '../archive.ts'
+import { archiveWithModels, MODELS_DIR } from '../models-layer.ts'
 import { formatReference, parseReference } from '../references.ts'
 import { CONDA_LAYOUT_VERSION, installCondaPython, openCondaPython, placeCondaPython } from './conda-python.ts'
 import { Apt, type BuildControl } from './debian.ts'
 import { INSTALL_VERSION, installDebian } from './debian-install.ts'
-import { dirState, MODEL_VARIABLES, placeModel } from './models.ts'
+import { dirState, type ImageModels, modelContent, MODEL_VARIABLES, placeModel } from './models.ts'
 import { installNpm } from './npm.ts'
 import { placePackageFiles } from './package-files.ts'
 import { runOrThrow } from './programs.ts'
@@ -24,6 +24,10 @@ import { choosePython, type PythonChoice } from './python-version.ts'
 import { keyOf, type PackageFile, type Recipe } from './recipe.ts'
 import { finishRoot, ROOT_LAYOUT_VERSION } from './root-filesystem.ts'
 import { ignoreCodes } from '../../../util/fallible.ts'
+import { ASSETS_DIR, IMAGE_MODELS_SLOT } from '../../../model/asset.ts'
+import { fileId } from '../../../storage/pieces/listing.ts'
+import { hubKeyOf, ModelCache } from './model-cache.ts'
+import { pruneBuildCache } from './prune-cache.ts'
 
 interface BuilderOptions extends BuildControl {
   /** disposable cache, shared by all of a user's commands */
@@ -35,8 +39,9 @@ export interface BuiltImage {
   readonly id: string
   /** compressed size */
   readonly bytes: number
-  /** the image in the form of `docker save` */
-  readonly archive: (name: string, signal: AbortSignal) => AsyncIterable<Uint8Array>
+  /** the image in the form of `docker save`; with `withModels` it runs anywhere, but has another id */
+  readonly archive: (name: string, signal: AbortSignal, withModels?: boolean) => AsyncIterable<Uint8Array>
+  readonly models?: ImageModels | undefined
 }
 
 interface Layer extends ImagePart {
@@ -50,8 +55,11 @@ interface Step {
   readonly key: string
   /** fills the empty directory `root`, or returns the path of a tar with the layer */
   readonly make: (root: string) => Promise<string | void>
+  /** what it puts into /models goes to the cache of models, under the same key */
+  readonly makesModels?: boolean
 }
 
+const MODELS_ASSET_DIR = `${ASSETS_DIR}/${IMAGE_MODELS_SLOT}`
 const SHELL = ['busybox-static']
 /** The shared libraries that binary wheels expect. */
 const WHEEL_LIBRARIES = ['libstdc++6', 'libgomp1']
@@ -73,11 +81,13 @@ export class ImageBuilder {
   readonly #options: BuilderOptions
   readonly #dir: string
   readonly #apt: Apt
+  readonly #models: ModelCache
 
   constructor(options: BuilderOptions) {
     this.#options = options
     this.#dir = join(options.cacheDir, 'images')
     this.#apt = new Apt(options)
+    this.#models = new ModelCache(this.#dir, options)
   }
 
   /**
@@ -87,9 +97,11 @@ export class ImageBuilder {
    */
   async build(recipe: Recipe, beforeMaking?: () => Promise<void>): Promise<BuiltImage> {
     const steps = await this.#steps(recipe)
-    if (!(await this.#areCached(steps))) await beforeMaking?.()
+    if (!(await this.#areCached(recipe, steps))) await beforeMaking?.()
     const layers: (Layer & { readonly key: string })[] = []
     for (const step of steps) layers.push({ key: step.key, ...(await this.#layer(step)) })
+    const models = await this.#modelsOf(recipe, steps)
+    await pruneBuildCache(this.#dir, async key => (await this.#models.find(key))?.revision !== undefined)
     const path = 'PATH=/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin'
     const settings = { Env: recipe.models.length === 0 ? [path] : [path, ...MODEL_VARIABLES] }
     const rootfs = { type: 'layers', diff_ids: layers.map(layer => `sha256:${layer.diffId}`) }
@@ -105,22 +117,42 @@ export class ImageBuilder {
     return {
       id,
       bytes: imageBytes(image),
-      archive: (name, signal) =>
-        packArchive(image, formatReference(parseReference(name)), {
-          config,
-          layer: (_, i) => createReadStream(this.#archiveOf(layers[i]?.key ?? '')),
-          signal
-        }).stream as unknown as AsyncIterable<Uint8Array>
+      models,
+      archive: (name, signal, withModels = false) =>
+        archiveWithModels(
+          image,
+          formatReference(parseReference(name)),
+          { config, layer: (_, i) => createReadStream(this.#archiveOf(layers[i]?.key ?? '')), signal },
+          withModels ? models?.files.map(file => ({ ...file, id: fileId(file) })) : undefined
+        )
     }
   }
 
-  /** Whether every layer is cached. */
-  async isBuilt(recipe: Recipe): Promise<boolean> {
-    return await this.#areCached(await this.#steps(recipe))
+  async #modelsOf({ models, script, dir }: Recipe, steps: readonly Step[]): Promise<ImageModels | undefined> {
+    if (models.length === 0) return undefined
+    // A script may replace a model, so the original is no part of the image.
+    const parts = await Array.fromAsync(script === undefined ? models : [], async model => {
+      return await modelContent(model, dir, { ...this.#options, cache: this.#models })
+    })
+    const key = steps.find(({ makesModels }) => makesModels === true)?.key
+    const made = key === undefined ? [] : ((await this.#models.find(key))?.files ?? [])
+    const files = [...new Map([...parts.flatMap(part => part.files), ...made].map(it => [it.path, it])).values()]
+    // a worker would find other content at the origin
+    const origins = parts
+      .flatMap(part => part.origins)
+      .filter(({ prefix }) => !made.some(it => it.path.startsWith(prefix)))
+    return files.length === 0 ? undefined : { files, origins }
   }
 
-  async #areCached(steps: readonly Step[]): Promise<boolean> {
-    for (const { key } of steps) if ((await this.#cachedLayer(key)) === undefined) return false
+  /** Whether every layer and every model from a hub is cached. */
+  async isBuilt(recipe: Recipe): Promise<boolean> {
+    return await this.#areCached(recipe, await this.#steps(recipe))
+  }
+
+  async #areCached({ models, script }: Recipe, steps: readonly Step[]): Promise<boolean> {
+    for (const step of steps) if ((await this.#cachedLayer(step)) === undefined) return false
+    for (const model of script === undefined ? models : [])
+      if (model.folder === undefined && (await this.#models.find(hubKeyOf(model))) === undefined) return false
     return true
   }
 
@@ -156,24 +188,24 @@ export class ImageBuilder {
       })
     if (npm.length > 0)
       steps.push({ key: keyOf('npm', system, npm), make: async root => await installNpm(npm, root, this.#options) })
-    const placed = await Promise.all(
-      models.map(async model => ({
-        key: keyOf('model', model, await dirState(model, dir)),
-        make: async (root: string) => await placeModel(model, dir, root, this.#options)
-      }))
-    )
-    // A script may replace a model, so the original must not remain in a separate layer.
-    if (script === undefined) steps.push(...placed)
-    const scriptInputs = script === undefined ? [] : [script, texts, placed.map(({ key }) => key)]
+    const modelStates = await Array.fromAsync(models, async model => [model, await dirState(model, dir)])
+    const scriptInputs = script === undefined ? [] : [script, texts, modelStates]
+    const makesModels = models.length > 0
     if (files.length > 0 || script !== undefined)
       steps.push({
-        key: keyOf('files', system, files, ...scriptInputs, ...conda),
+        key: keyOf(makesModels ? 'files-and-models' : 'files', system, files, ...scriptInputs, ...conda),
+        makesModels,
         make: async root => {
           await this.placeFiles(files, root, choice)
           if (script === undefined) return
-          for (const step of placed) await this.#unpackLayer(step, root)
+          for (const model of models) await placeModel(model, dir, root, { ...this.#options, cache: this.#models })
           await this.#runScript({ dir, ...script }, root, choice)
         }
+      })
+    if (makesModels)
+      steps.push({
+        key: keyOf('symlink', MODELS_DIR, MODELS_ASSET_DIR),
+        make: async root => await symlink(MODELS_ASSET_DIR, join(root, MODELS_DIR))
       })
     return steps
   }
@@ -244,12 +276,16 @@ export class ImageBuilder {
   }
 
   async #layer(step: Step): Promise<Layer> {
-    const made = await this.#cachedLayer(step.key)
+    const made = await this.#cachedLayer(step)
     if (made !== undefined) return made
     return await this.#withWorkDir(async work => {
       const root = join(work, 'root')
       await mkdir(root)
       const tar = await step.make(root)
+      if (step.makesModels === true) {
+        await mkdir(join(root, MODELS_DIR), { recursive: true })
+        await this.#models.take(step.key, join(root, MODELS_DIR))
+      }
       const packed = join(work, 'layer.tar.gz')
       const layer =
         typeof tar === 'string'
@@ -262,18 +298,12 @@ export class ImageBuilder {
     })
   }
 
-  /** Extracts a cached layer into `root`, so that changing a script does not download the models again. */
-  async #unpackLayer(step: Step, root: string): Promise<void> {
-    await this.#layer(step)
-    await runOrThrow('tar', ['-C', root, '-xzf', this.#archiveOf(step.key)], {
-      signal: this.#options.signal,
-      what: 'unpacking a model'
-    })
-  }
-
-  async #cachedLayer(key: string): Promise<Layer | undefined> {
+  async #cachedLayer({ key, makesModels }: Step): Promise<Layer | undefined> {
     const text = await readFile(this.#recordOf(key), 'utf8').catch(() => undefined)
-    return text === undefined ? undefined : (JSON.parse(text) as Layer)
+    if (text === undefined || (makesModels === true && (await this.#models.find(key)) === undefined)) return undefined
+    // its time says when it was last used
+    await utimes(this.#recordOf(key), new Date(), new Date()).catch(() => undefined)
+    return JSON.parse(text) as Layer
   }
 
   #recordOf(key: string): string {

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
-import { createWriteStream } from 'node:fs'
-import { mkdir, readFile } from 'node:fs/promises'
+import { createReadStream, createWriteStream } from 'node:fs'
+import { appendFile, mkdir, readFile, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { rootCertificates } from 'node:tls'
@@ -8,11 +8,18 @@ import { Type } from '@sinclair/typebox'
 import { Value } from '@sinclair/typebox/value'
 import picomatch from 'picomatch'
 import { type Dispatcher, EnvHttpProxyAgent, fetch, type Response, RetryAgent } from 'undici'
-import { errorMessage, NightshiftError } from '../../../model/errors.ts'
+import { type ErrorCode, errorMessage, NightshiftError } from '../../../model/errors.ts'
 import { totalSize } from '../../../model/files.ts'
 import { checkRelativePath } from '../../../model/paths.ts'
 import type { BuildControl, BuildProgressReporter } from './debian.ts'
 import { collectBytes } from '../../../util/byte-queue.ts'
+import { noSpace } from '../../../fs/disk-reserve.ts'
+import { removeFile } from '../../../fs/remove-tree.ts'
+import { isPublicHost } from '../../../network/network-guard.ts'
+import { ignoreMissing } from '../../../util/fallible.ts'
+import { inParallel } from '../../../util/in-parallel.ts'
+import { skipBytes } from '../../../util/skip-bytes.ts'
+import { MODEL_NAME } from './recipe.ts'
 
 interface HubFile {
   readonly url: string
@@ -20,6 +27,40 @@ interface HubFile {
   readonly size: number
   /** hex SHA-256, or the git blob hash for small files */
   readonly hash: string
+}
+
+interface HubModel {
+  readonly commit: string
+  /** the URL of its files, without their paths */
+  readonly base: string
+  readonly files: readonly HubFile[]
+}
+
+export interface HubSettings {
+  readonly endpoint: string
+  /** empty for none */
+  readonly token: string
+}
+
+interface HubOptions extends Pick<BuildControl, 'signal'>, Partial<Pick<BuildControl, 'report'>> {
+  readonly settings?: HubSettings
+  /** of the errors for a model that is wrong or refused */
+  readonly code?: ErrorCode
+}
+
+const DEFAULT_HUB = 'https://huggingface.co'
+const LOOKUP_CONCURRENCY = 16
+
+export function hubSettings(): HubSettings {
+  return { endpoint: process.env['HF_ENDPOINT'] || DEFAULT_HUB, token: process.env['HF_TOKEN'] ?? '' }
+}
+
+/** @throws NS_E_ASSET */
+export function requireModelName(name: string): void {
+  if (MODEL_NAME.test(name)) return
+  throw new NightshiftError('NS_E_ASSET', `${JSON.stringify(name)} is not the name of a model on a hub`, {
+    remedy: 'write it with its owner, like hf:google/flan-t5-base; "@" and a revision may follow'
+  })
 }
 
 /** Weight formats that are redundant when safetensors are available. */
@@ -40,37 +81,65 @@ const SYSTEM_CERTIFICATES = '/etc/ssl/certs/ca-certificates.crt'
  */
 export class ModelHub {
   readonly #url: string
+  readonly #token: string
   readonly #signal: AbortSignal
   readonly #report: BuildProgressReporter
+  readonly #code: ErrorCode
   #dispatcher: Promise<Dispatcher> | undefined
 
-  constructor({ signal, report }: BuildControl) {
-    this.#url = (process.env['HF_ENDPOINT'] || 'https://huggingface.co').replace(/\/+$/, '')
+  constructor({ signal, report = () => undefined, settings = hubSettings(), code = 'NS_E_IMAGE' }: HubOptions) {
+    this.#url = settings.endpoint.replace(/\/+$/, '')
+    this.#token = settings.token
     this.#signal = signal
     this.#report = report
+    this.#code = code
   }
 
   /**
-   * Downloads a model's files and verifies their hashes.
-   * @param name OWNER/NAME[@REVISION]
-   * @param patterns file globs; by default all files, with weights in one format only
-   * @returns the resolved commit
+   * Downloads a model's files to `dir`, or the rest of them.
    * @throws NS_E_UNREACHABLE, NS_E_IMAGE
    */
-  async fetch(name: string, patterns: readonly string[] | undefined, dir: string): Promise<string> {
-    const [model = '', revision = 'main'] = name.split('@')
+  async fetch(name: string, patterns: readonly string[] | undefined, dir: string): Promise<HubModel> {
     this.#report(`looking up the model ${name}`)
-    const { commit, paths } = await this.#metadata(model, revision)
-    const base = `${this.#url}/${model}/resolve/${commit}/`
-    const files = await Promise.all(selectFiles(paths, patterns, name).map(async path => await this.#file(base, path)))
-    const total = totalSize(files)
+    const model = await this.resolve(name, patterns)
+    const total = totalSize(model.files)
     let done = 0
-    for (const file of files)
-      await this.#download(file, dir, bytes => {
+    for (const file of model.files)
+      await this.download(file, join(dir, file.path), bytes => {
         done += bytes
         this.#report(`getting the model ${name}`, { done, total })
       })
-    return commit
+    return model
+  }
+
+  /**
+   * @param name OWNER/NAME[@REVISION]
+   * @param patterns file globs; by default all files, with weights in one format only
+   */
+  async resolve(name: string, patterns: readonly string[] | undefined): Promise<HubModel> {
+    const [model = '', revision = 'main'] = name.split('@')
+    const { commit, paths } = await this.#metadata(model, revision)
+    const base = `${this.#url}/${model}/resolve/${commit}/`
+    const selected = selectFiles(paths, patterns, name, this.#code)
+    const files = await inParallel(
+      selected,
+      LOOKUP_CONCURRENCY,
+      this.#signal,
+      async path => await this.#file(base, path)
+    )
+    return { commit, base, files }
+  }
+
+  /** The URL below which anyone can get the model's files, unless it needs a token or is on a private network. */
+  async publicOrigin({ base, files }: HubModel): Promise<string | undefined> {
+    const { protocol, hostname } = new URL(base)
+    if (protocol !== 'https:' || (this.#url !== DEFAULT_HUB && !(await isPublicHost(hostname)))) return undefined
+    if (this.#token === '') return base
+    // anyone may read the description of a gated model
+    const [largest] = files.toSorted((a, b) => b.size - a.size)
+    const anonymous = new ModelHub({ signal: this.#signal, settings: { endpoint: this.#url, token: '' } })
+    const response = await anonymous.#request(largest?.url ?? base, 'HEAD').catch(() => undefined)
+    return response && base
   }
 
   async #metadata(model: string, revision: string): Promise<{ commit: string; paths: readonly string[] }> {
@@ -107,43 +176,55 @@ export class ModelHub {
     return { url, path, size, hash }
   }
 
-  async #download({ url, path, size, hash }: HubFile, dir: string, count: (bytes: number) => void): Promise<void> {
-    const response = await this.#request(url)
-    const target = join(dir, path)
+  /** Appends what `target` lacks, and verifies all of it. */
+  async download(file: HubFile, target: string, count: (bytes: number) => void): Promise<void> {
+    await mkdir(dirname(target), { recursive: true })
+    const had = (await stat(target).catch(ignoreMissing))?.size ?? 0
+    if (await this.#complete(file, target, count)) return
+    await removeFile(target)
+    // what was there may be of another revision
+    if (had > 0 && (await this.#complete(file, target, () => undefined))) return
+    await removeFile(target)
+    throw new NightshiftError(this.#code, `${file.url} does not match the hash published by the hub`, {
+      remedy: 'try again; if it persists, the hub or a proxy is corrupting the download'
+    })
+  }
+
+  async #complete({ url, size, hash }: HubFile, target: string, count: (bytes: number) => void): Promise<boolean> {
     // Small files carry a git blob hash.
     const hasher = hash.length === 40 ? createHash('sha1').update(`blob ${size}\0`) : createHash('sha256')
     let seen = 0
-    await mkdir(dirname(target), { recursive: true })
-    try {
-      await pipeline(
-        bodyOf(response),
-        async function* (parts: AsyncIterable<Uint8Array>) {
-          for await (const part of parts) {
-            seen += part.length
-            if (seen > size) break
-            hasher.update(part)
-            count(part.length)
-            yield part
-          }
-        },
-        createWriteStream(target),
-        { signal: this.#signal }
-      )
-    } catch (error) {
-      throw this.#wrapError(error)
+    const note = (part: Uint8Array): void => {
+      seen += part.length
+      hasher.update(part)
+      count(part.length)
     }
-    if (seen !== size || hasher.digest('hex') !== hash)
-      throw new NightshiftError('NS_E_IMAGE', `${url} does not match the hash published by the hub`, {
-        remedy: 'try again; if it persists, the hub or a proxy is corrupting the download'
+    await appendFile(target, '')
+    for await (const part of createReadStream(target, { signal: this.#signal, highWaterMark: 1024 ** 2 }))
+      note(part as Buffer)
+    if (seen < size) {
+      const response = await this.#request(url, 'GET', seen)
+      const rest = async function* (): AsyncGenerator<Uint8Array> {
+        // a server may ignore the range
+        for await (const part of skipBytes(bodyOf(response), response.status === 206 ? 0 : seen)) {
+          note(part)
+          if (seen > size) break
+          yield part
+        }
+      }
+      await pipeline(rest, createWriteStream(target, { flags: 'a' }), { signal: this.#signal }).catch(error => {
+        throw (error as NodeJS.ErrnoException).code === 'ENOSPC' ? noSpace(dirname(target)) : this.#wrapError(error)
       })
+    }
+    return seen === size && hasher.digest('hex') === hash
   }
 
-  async #request(url: string, method: 'GET' | 'HEAD' = 'GET'): Promise<Response> {
+  async #request(url: string, method: 'GET' | 'HEAD' = 'GET', start = 0): Promise<Response> {
     if (/^(1|on|yes|true)$/i.test(process.env['HF_HUB_OFFLINE'] ?? ''))
       throw new NightshiftError('NS_E_UNREACHABLE', 'HF_HUB_OFFLINE is set, so no model is fetched', {
         remedy: DIR_REMEDY
       })
-    const token = process.env['HF_TOKEN'] ?? ''
+    const token = this.#token
     let response: Response
     try {
       response = await fetch(url, {
@@ -152,6 +233,7 @@ export class ModelHub {
         redirect: method === 'HEAD' ? 'manual' : 'follow',
         headers: {
           'accept-encoding': 'identity',
+          ...(start === 0 ? {} : { range: `bytes=${start}-` }),
           ...(token === '' || !url.startsWith(`${this.#url}/`) ? {} : { authorization: `Bearer ${token}` })
         },
         signal: this.#signal
@@ -167,7 +249,7 @@ export class ModelHub {
       throw new NightshiftError('NS_E_UNREACHABLE', `the model hub answered ${url} with status ${status}: ${why}`, {
         remedy: 'try again later'
       })
-    throw new NightshiftError('NS_E_IMAGE', `the model hub refused ${url}: ${why || `status ${status}`}`, {
+    throw new NightshiftError(this.#code, `the model hub refused ${url}: ${why || `status ${status}`}`, {
       remedy: 'check the name; for a gated model, accept its terms on the hub and set HF_TOKEN'
     })
   }
@@ -189,21 +271,26 @@ export class ModelHub {
   }
 }
 
-const DIR_REMEDY = 'a model that is on this machine is named with "folder"'
+const DIR_REMEDY = 'a model that is on this machine is pushed by its path, or named with "folder" in image.json'
 
 const MetadataSchema = Type.Object({
   sha: Type.String({ pattern: '^[0-9a-f]{40}$' }),
   siblings: Type.Array(Type.Object({ rfilename: Type.String() }))
 })
 
-function selectFiles(all: readonly string[], patterns: readonly string[] | undefined, name: string): readonly string[] {
+function selectFiles(
+  all: readonly string[],
+  patterns: readonly string[] | undefined,
+  name: string,
+  code: ErrorCode
+): readonly string[] {
   if (patterns === undefined) {
     const hasSafe = all.some(path => path.endsWith('.safetensors'))
     return all.filter(path => !path.startsWith('.') && !(hasSafe && OTHER_WEIGHTS.test(path)))
   }
   for (const pattern of patterns)
     if (!all.some(path => picomatch.isMatch(path, pattern)))
-      throw new NightshiftError('NS_E_IMAGE', `the model ${name} has no file ${pattern}`, {
+      throw new NightshiftError(code, `the model ${name} has no file ${pattern}`, {
         remedy: `it has ${all.slice(0, 20).join(', ')}`
       })
   return all.filter(path => picomatch.isMatch(path, [...patterns]))

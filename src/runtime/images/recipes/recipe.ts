@@ -49,11 +49,13 @@ export type PackageFile = Static<typeof PackageFileSchema>
 
 export const PackageFilesSchema = Type.Array(PackageFileSchema, { maxItems: 256 })
 
+export const MODEL_NAME = /^[A-Za-z0-9][\w.-]{0,95}[/][A-Za-z0-9_][\w.-]{0,95}(@[A-Za-z0-9][\w./-]{0,127})?$/
+
 /** A pretrained model. */
 const ModelSchema = Type.Object(
   {
     name: Type.String({
-      pattern: '^[A-Za-z0-9][\\w.-]{0,95}/[A-Za-z0-9_][\\w.-]{0,95}(@[A-Za-z0-9][\\w./-]{0,127})?$',
+      pattern: MODEL_NAME.source,
       description: 'OWNER/NAME on the model hub; "@" with a commit, tag or branch after it chooses a revision'
     }),
     files: Type.Optional(
