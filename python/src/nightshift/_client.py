@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from ._assets import Assets, asset_sources
 from ._connection import Connection
 from ._endpoint import Endpoint, find_chosen
 from ._errors import NightshiftError
@@ -32,6 +33,11 @@ def connect(url: str | None = None, key: str | None = None, *, ca: str | None = 
 class Client(Connection):
     """A connection to a coordinator. Failures are raised as NightshiftError."""
 
+    @property
+    def assets(self) -> Assets:
+        """Pushes, lists and removes assets, such as a model's weights."""
+        return Assets(self)
+
     def run(
         self,
         app: StrPath | None = None,
@@ -46,6 +52,8 @@ class Client(Connection):
         name: str | None = None,
         template_id: str | None = None,
         output: str | None = None,
+        assets: Mapping[str, StrPath] | None = None,
+        share_assets: bool = False,
         secret: str | None = None,
         hidden: bool | None = None,
         allow_process_isolation: bool = False,
@@ -54,6 +62,9 @@ class Client(Connection):
 
         The job starts once those of `after` have completed. A job as `input`, or "job:ID", also supplies its output.
         It takes over the results of `reuse` that still hold, and without `app` it repeats that job.
+
+        `assets` gives each directory below `$ASSETS_DIR` an asset's name, a path such as `./checkpoint`, or
+        "hf:OWNER/NAME". Untrusted workers get one that is not public only with `share_assets`.
         """
         request = self._prepare(
             app,
@@ -68,6 +79,8 @@ class Client(Connection):
             name=name,
             template_id=template_id,
             output=output,
+            assets=assets,
+            share_assets=share_assets,
             secret=secret,
             hidden=hidden,
             allow_process_isolation=allow_process_isolation,
@@ -98,6 +111,8 @@ class Client(Connection):
         name: str | None = None,
         template_id: str | None = None,
         output: str | None = None,
+        assets: Mapping[str, StrPath] | None = None,
+        share_assets: bool = False,
         secret: str | None = None,
         hidden: bool | None = None,
         allow_process_isolation: bool = False,
@@ -130,7 +145,11 @@ class Client(Connection):
                 raise NightshiftError("NS_E_USAGE", f"{output} is not a URL", "leave it out, and call job.download()")
         if source := data_location(input, secret):
             request["dataSource"] = source
-        if any(map(is_directory, blocks.values())):
+        if share_assets:
+            request["shareAssets"] = True
+        if assets:
+            request |= {"assets": asset_sources(assets)} | ({} if secret is None else {"secret": secret})
+        if assets or any(map(is_directory, blocks.values())):
             request["allowProcessIsolation"] = allow_process_isolation
             request = prepare_directories(self._connection().endpoint, request, intent, hidden)
         else:

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any, Literal
 from urllib.parse import quote
 
+from ._assets import asset_sources
 from ._connection import RETRY_S, Connection
 from ._errors import NightshiftError
 from ._http import STREAM_TIMEOUT_S, Http
@@ -107,19 +108,28 @@ class Job:
         self._client.request("POST", f"{self._path}/abort", {})
 
     def update(
-        self, *, app: StrPath | None = None, hidden: bool | None = None, **settings: str | float | bool | list[str]
+        self,
+        *,
+        app: StrPath | None = None,
+        assets: Mapping[str, StrPath] | None = None,
+        share_assets: bool = False,
+        hidden: bool | None = None,
+        **settings: str | float | bool | list[str],
     ) -> dict[str, Any]:
         """Changes settings of the unfinished job, such as `budget="5"` or `task_timeout=600`. Returns its status.
 
-        `app` runs the chunks that have not begun.
+        `app` and `assets` apply to the chunks that have not begun.
         """
-        if app is None:
-            return self._act("update", settings)
-        name = block_name(app)
-        if is_directory(name):
-            request = {"app": name, "config": {"trust": self.status()["verification"]["trust"]}}
-            name = prepare_directories(self._client._connection().endpoint, request, None, hidden)["app"]
-        return self._act("update", settings, app=name)
+        change: dict[str, Any] = {} if app is None else {"app": block_name(app)}
+        if assets:
+            change["assets"] = asset_sources(assets)
+        if assets or is_directory(change.get("app", "")):
+            request = change | {"config": {"trust": self.status()["verification"]["trust"]}}
+            prepared = prepare_directories(self._client._connection().endpoint, request, None, hidden)
+            change = {key: prepared[key] for key in change}
+        if share_assets:
+            change["shareAssets"] = True
+        return self._act("update", settings, **change)
 
     def pause(self) -> dict[str, Any]:
         """Lets running work finish, and starts nothing new until `resume`."""
@@ -132,7 +142,7 @@ class Job:
         """Continues the job after a failure, an abort or a partial result. It takes the settings of `update`."""
         return self._act("retry", settings)
 
-    def _act(self, action: str, settings: Mapping[str, object], **more: str) -> dict[str, Any]:
+    def _act(self, action: str, settings: Mapping[str, object], **more: object) -> dict[str, Any]:
         if unknown := settings.keys() - set(SETTINGS):
             raise TypeError(f"unknown settings {sorted(unknown)}; {action}() takes {', '.join(SETTINGS)}")
         return dict(self._client.request("POST", f"{self._path}/{action}", {**settings, **more})["job"]["run"])

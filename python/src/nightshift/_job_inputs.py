@@ -121,14 +121,19 @@ def is_directory(name: str) -> bool:
 def prepare_directories(
     endpoint: Endpoint, request: dict[str, Any], intent: dict[str, Any] | None, hidden: bool | None
 ) -> dict[str, Any]:
-    """Has the command line upload the request's blocks and apply their template."""
+    """Has the command line upload the request's blocks and assets, and apply their template."""
     if hidden is not None:
         request = request | {"hidden": hidden}
+    preparation = {"request": request} | ({} if intent is None else {"intent": intent})
+    return dict(call_cli(endpoint, preparation)["request"])
+
+
+def call_cli(endpoint: Endpoint, preparation: dict[str, Any]) -> dict[str, Any]:
+    """Has the command line upload something to this coordinator, and returns its reply."""
     address = {"url": endpoint.url, "key": endpoint.token} | ({"ca": endpoint.ca} if endpoint.ca else {})
     target = {"address": address} if endpoint.data_dir is None else {"dataDir": str(endpoint.data_dir)}
     command = [*_find_cli(endpoint), "job", "prepare", "--output", "json"]
-    preparation = {"request": request, **target} | ({} if intent is None else {"intent": intent})
-    process = subprocess.run(command, input=json.dumps(preparation).encode(), capture_output=True)
+    process = subprocess.run(command, input=json.dumps(preparation | target).encode(), capture_output=True)
     stderr = process.stderr.decode(errors="replace").strip()
     try:
         reply = json.loads(process.stdout)
@@ -137,8 +142,8 @@ def prepare_directories(
     if error := reply.get("error"):
         raise NightshiftError(error["code"], error["message"], error["remedy"])
     for warning in re.findall(r"Warning: (.*)", stderr):
-        warnings.warn(warning, stacklevel=3)
-    return dict(reply["request"])
+        warnings.warn(warning, stacklevel=4)
+    return dict(reply)
 
 
 def _find_cli(endpoint: Endpoint) -> list[str]:
@@ -149,5 +154,6 @@ def _find_cli(endpoint: Endpoint) -> list[str]:
         return words
     if program := shutil.which("nightshift"):
         return [program]
-    remedy = 'put it in PATH, or run "nightshift app push DIR" elsewhere and pass the name of the app'
-    raise NightshiftError("NS_E_USAGE", "an app directory is read by the nightshift command, which is missing", remedy)
+    what = "an app directory or an asset"
+    remedy = 'put it in PATH, or run "nightshift app push" or "nightshift asset push" elsewhere and pass the name'
+    raise NightshiftError("NS_E_USAGE", f"{what} is read by the nightshift command, which is missing", remedy)
