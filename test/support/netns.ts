@@ -122,9 +122,16 @@ export class Internet {
 
   /** The bytes that a host, or its router, has received from the internet. */
   async received(name: string): Promise<number> {
+    return (await this.#traffic(name)).rx.bytes
+  }
+
+  async sent(name: string): Promise<number> {
+    return (await this.#traffic(name)).tx.bytes
+  }
+
+  async #traffic(name: string): Promise<Record<'rx' | 'tx', { bytes: number }>> {
     const json = await this.#in(this.#edge(name), 'ip', '-json', '-stats', 'link', 'show', 'eth')
-    const [{ stats64 }] = JSON.parse(json) as [{ stats64: { rx: { bytes: number } } }]
-    return stats64.rx.bytes
+    return (JSON.parse(json) as [{ stats64: Record<'rx' | 'tx', { bytes: number }> }])[0].stats64
   }
 
   /** Sets the uplink of a host, or of its router, up or down. */

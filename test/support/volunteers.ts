@@ -45,20 +45,25 @@ export class VolunteerPool {
   readonly machines: UserMachines
   readonly names: Volunteer[] = []
   readonly #invitation: string
+  readonly #setup: string
 
-  private constructor(machines: UserMachines, invitation: string) {
+  private constructor(machines: UserMachines, invitation: string, setup: string) {
+    this.#setup = setup
     this.machines = machines
     this.#invitation = invitation
   }
 
-  /** @param options of `nightshift coordinator` */
-  static async start(machines: UserMachines, options = ''): Promise<VolunteerPool> {
-    machines.start(`exec nightshift coordinator ${options} >coordinator.log 2>&1`)
+  /**
+   * @param options of `nightshift coordinator`
+   * @param setup a line that runs before each node starts
+   */
+  static async start(machines: UserMachines, options = '', setup = ''): Promise<VolunteerPool> {
+    machines.start(`${setup}\nexec nightshift coordinator ${options} >coordinator.log 2>&1`)
     await until(async () => (await machines.run('nightshift node list')).code === 0)
     const { invitation } = JSON.parse(await machines.output('nightshift invite --output json')) as {
       invitation: string
     }
-    return new VolunteerPool(machines, invitation)
+    return new VolunteerPool(machines, invitation, setup)
   }
 
   async json<T>(command: string, on: Volunteer | 'laptop' = 'laptop'): Promise<T> {
@@ -102,6 +107,7 @@ export class VolunteerPool {
       // the default profile would pause under the load of the others
       await this.machines.output(
         `PATH=${dir}:$PATH
+        ${this.#setup}
         nightshift config set profile always nice 0
         nightshift lend ${this.#invitation} --containers-of-others --name ${on}`,
         { on }
