@@ -27,6 +27,7 @@ import { TaskLogBuffer } from './task-log-buffer.ts'
 import { type JobBundle, JobBundles } from './job-bundles.ts'
 import { announcementViolation, type TaskBounds } from './leases.ts'
 import type { Admission, SlotOccupancy, AdmissionPermit } from './owner/admission.ts'
+import { withPauses } from './owner/duty-cycle.ts'
 import { waitForGate } from './owner/wait-for-gate.ts'
 import type { TaskResult } from './state.ts'
 import { checkFiles, failedResult, failureOutsideSandbox, evictionResult } from './task-failures.ts'
@@ -340,8 +341,7 @@ export class TaskRunner {
       keeper
     )
     const outcome = await running.finally(async () => await log.end(signal))
-    // add the duty cycle's pauses to what the sandbox measured, since estimates need elapsed time
-    const measured = { ...outcome.usage, wallMs: outcome.usage.wallMs / admission.runShare }
+    const measured = withPauses(outcome.usage, admission.runShare)
     const usage = (await hook.afterRun?.(measured, signal)) ?? measured
     if (!outcome.ok) {
       return {

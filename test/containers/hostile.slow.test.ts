@@ -15,11 +15,13 @@ const MIB = 1024 * 1024
 const root = process.getuid?.() === 0
 const FLOOD_MIB = SOAK ? 1024 : 128
 
-describe.skipIf(CONTAINER_SKIP_REASON !== undefined)('hostile apps', () => {
+describe.skipIf(CONTAINER_SKIP_REASON !== undefined).each(['cold', 'warm'])('hostile apps, %s', mode => {
+  const isWarm = mode === 'warm'
   let rig: Rig
   let image: TestImage
   beforeAll(async () => {
-    rig = await openRig()
+    const plain = await openRig()
+    rig = { ...plain, run: async (image, script, options) => await plain.run(image, script, { ...options, isWarm }) }
     image = makeImage([await busyboxLayer()])
   })
   afterAll(async () => {
@@ -149,7 +151,16 @@ describe.skipIf(CONTAINER_SKIP_REASON !== undefined)('hostile apps', () => {
     )
   })
 
-  it('background processes are killed before results are read', async () => {
+  it.runIf(isWarm)('a directory that is swapped for a link while results are read leaks no file', async () => {
+    const swap = 'while true; do mv d e; ln -s /etc d; rm d; mv e d; done 2>/dev/null &'
+    for (let run = 0; run < 10; run++) {
+      const { outcome, files } = await rig.run(image, `cd /results; mkdir d; echo own >d/passwd; ${swap}`)
+      expect(outcome.ok || outcome.failureClass !== 'transport').toBe(true)
+      expect([...files.values()].filter(text => text !== 'own\n')).toEqual([])
+    }
+  })
+
+  it.skipIf(isWarm)('background processes are killed before results are read', async () => {
     const busy = 'for i in $(seq 60); do while true; do :; done > /dev/null 2>&1 & done; sleep 2; echo x > /results/x'
     // other test files run apps on this host at the same time
     const entrypoint = `${randomUUID()}.sh`

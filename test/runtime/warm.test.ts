@@ -32,6 +32,7 @@ serve(handle)
 interface ChunkOptions {
   readonly setup?: string
   readonly job?: string
+  readonly tenant?: string
   readonly isWarm?: boolean
   readonly limits?: Partial<Task['limits']>
   readonly signal?: AbortSignal
@@ -39,7 +40,11 @@ interface ChunkOptions {
   readonly onLog?: () => void
 }
 
-async function openPool(options: Partial<ConstructorParameters<typeof WarmPool>[0]> = {}, slots = 1) {
+async function openPoolWith(
+  options: Partial<ConstructorParameters<typeof WarmPool>[0]> = {},
+  slots = 1,
+  isTrusted = false
+) {
   const scratchDir = scratch()
   const host = await createHostExecutor({ isolation: 'namespaces', slots, scratchDir })
   const pool = new WarmPool({ slots, memoryMiB: () => Infinity, idleMs: Infinity, ...options })
@@ -47,18 +52,22 @@ async function openPool(options: Partial<ConstructorParameters<typeof WarmPool>[
   let number = 0
   const chunk = async (
     code = '',
-    { setup = '', job = 'a', isWarm = true, limits, signal, gate, onLog }: ChunkOptions = {}
+    { setup = '', job = 'a', isWarm = true, limits, signal, gate, onLog, tenant = 'lab' }: ChunkOptions = {}
   ) => {
     const task = hostTask('', {
       entrypoint: 'main',
       bundle: [inMemory('main', APP), inMemory('nightshift_warm.py', HELPER)],
       bundleKey: 'app',
       input: { directory: 'TASK_DIR', files: [inMemory('data.bin', code)] },
-      env: { JOB_ID: job, SETUP: setup, CHUNK_NUMBER: String(number++) },
+      env: { JOB_ID: job, SETUP: setup, CHUNK_NUMBER: String(number) },
+      chunk: number++,
       isWarm,
+      isTrusted,
       limits
     })
-    const pooled = { run: async (task, io) => await pool.run(host, task, { ...io, ...(gate && { gate }) }) } as Executor
+    const pooled = {
+      run: async (task, io) => await pool.run(host, task, { ...io, tenant, ...(gate && { gate }) })
+    } as Executor
     const { outcome, files } = await run(pooled, task, signal, onLog)
     return { ...outcome, files: Object.fromEntries([...files].map(([path, bytes]) => [path, String(bytes)])) }
   }
@@ -66,7 +75,9 @@ async function openPool(options: Partial<ConstructorParameters<typeof WarmPool>[
   return { pool, chunk, leftovers }
 }
 
-describe('a warm process', () => {
+describe.each([false, true])('a warm process, trusted: %s', isTrusted => {
+  const openPool = async () => await openPoolWith({}, 1, isTrusted)
+
   it('gives each chunk its own input, variables, results and log', async () => {
     const { chunk } = await openPool()
     const options = { setup: 'print("loaded")', limits: { logBytes: 100 } }
@@ -93,6 +104,44 @@ describe('a warm process', () => {
       { ok: true, files: { count: '1' } },
       { ok: true, files: { count: '2' } }
     ])
+  })
+
+  it('reports its set-up and the chunks that came before', async () => {
+    const { chunk } = await openPool()
+    const usages = [await chunk(), await chunk(), await chunk()].map(({ usage }) => usage)
+    expect(usages.map(({ after }) => after)).toEqual([undefined, [0], [0, 1]])
+    expect(usages.map(({ setupMs }) => setupMs !== undefined)).toEqual([true, false, false])
+  })
+
+  it('leaves a chunk to a new process if it fails only after other chunks', async () => {
+    const { chunk } = await openPool()
+    await chunk()
+    expect(await chunk('assert count == 1')).toMatchObject({ ok: true, files: { count: '1' } })
+  })
+
+  it('is frozen between chunks', async () => {
+    const { chunk } = await openPool()
+    const watch = [
+      'import threading',
+      'def watch():',
+      '    last = time.time()',
+      '    while (now := time.time()) - last < 1: last = now; time.sleep(.01)',
+      'watcher = threading.Thread(target=watch); watcher.start()'
+    ]
+    await chunk(watch.join('\n'))
+    // Short steps, so that a stall of this process cannot use up the time before the app is frozen.
+    for (let step = 0; step < 30; step++) await delay(100)
+    expect((await chunk('watcher.join(10); assert not watcher.is_alive()')).files).toEqual({ count: '2' })
+  })
+
+  it('keeps its set-up when a chunk is recalled during it', async () => {
+    const { chunk } = await openPool()
+    const abort = new AbortController()
+    const setup = 'print("loading", flush=True); time.sleep(1)'
+    expect(await chunk('', { setup, signal: abort.signal, onLog: () => abort.abort() })).toMatchObject({
+      code: 'CANCELLED'
+    })
+    expect(await chunk('', { setup })).toMatchObject({ files: { count: '1' }, logs: { stdout: '' } })
   })
 
   it('is stopped by a cancellation and by a timeout in set-up', async () => {
@@ -169,25 +218,25 @@ describe('a warm process', () => {
 })
 
 describe('the warm pool', () => {
-  it('gives an idle slot to another job or a cold task', async () => {
-    const { chunk } = await openPool()
-    for (const options of [{}, { job: 'b' }, { job: 'b', isWarm: false }])
+  it('gives an idle slot to another coordinator, another job or a cold task', async () => {
+    const { chunk } = await openPoolWith()
+    for (const options of [{}, { tenant: 'another' }, { job: 'b' }, { job: 'b', isWarm: false }])
       expect((await chunk('', options)).files).toEqual({ count: '1' })
   })
 
   it('does not hold a chunk for a process that cannot start yet', async () => {
-    const { chunk } = await openPool({ slots: 2 }, 1)
+    const { chunk } = await openPoolWith({ slots: 2 }, 1)
     expect((await Promise.all([chunk(), chunk(), chunk()])).map(({ files }) => files['count'])).toEqual(['1', '2', '3'])
   })
 
   it.each([{ idleMs: 1 }, { memoryMiB: () => 0 }])('stops an idle process with %o', async options => {
-    const { chunk, leftovers } = await openPool(options)
+    const { chunk, leftovers } = await openPoolWith(options)
     expect((await chunk()).ok).toBe(true)
     await vi.waitFor(() => expect(leftovers()).toEqual([]))
   })
 
   it('leaves nothing after it closes', async () => {
-    const { pool, chunk, leftovers } = await openPool()
+    const { pool, chunk, leftovers } = await openPoolWith()
     await chunk()
     expect(leftovers()).not.toEqual([])
     await pool.close()

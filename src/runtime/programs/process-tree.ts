@@ -17,6 +17,9 @@ const MAX_STOP_ROUNDS = 64
 /** Opening one file per app thread at once could leave no descriptors for the database. */
 const READ_CONCURRENCY = 32
 
+/** Threads of one scan whose children are listed synchronously. */
+const MAX_SYNC_THREADS = 128
+
 /** Both return undefined for a process that has exited. */
 interface ProcReader {
   readonly file: (pid: number, name: string) => Promise<string | undefined>
@@ -28,10 +31,18 @@ const ASYNC_READER: ProcReader = {
   threads: async pid => await readdir(`/proc/${pid}/task`).catch(() => undefined)
 }
 
-/** Much cheaper than the thread pool, but a hostile process could block the event loop. */
+/**
+ * Much cheaper than the thread pool. A hostile process can block a read of its state for as long as it likes, and one
+ * of its threads and children only by their number.
+ */
 const SYNC_READER: ProcReader = {
   file: (pid, name) => Promise.resolve(processFileSync(pid, name)),
   threads: pid => Promise.resolve(orUndefined(() => readdirSync(`/proc/${pid}/task`)))
+}
+
+interface FoundProcess {
+  readonly pid: number
+  threads: readonly string[]
 }
 
 /** A process and its descendants, for use without cgroups. */
@@ -39,6 +50,8 @@ export class ProcessTree {
   readonly #root: number
   readonly #proc: ProcReader
   readonly #limit = createSemaphore(READ_CONCURRENCY)
+  /** at the last scan */
+  #threads = 0
   #stopped = new Set<number>()
   /** all pids seen by `stop` */
   #known: ReadonlySet<number> = new Set()
@@ -51,7 +64,7 @@ export class ProcessTree {
   /** Cumulative CPU time and current memory. */
   async measure(): Promise<GroupUsage & { readonly processes: number; readonly threads: number }> {
     const all = hasProcfs()
-      ? await mapLimited(this.#limit, await this.#list(), async pid => await measureOne(pid, this.#proc))
+      ? await mapLimited(this.#limit, await this.#scan(), async found => await measureOne(found, this.#proc))
       : (await treeFromPs(this.#root)).map(listed => ({ ...listed, threads: 1 }))
     return {
       processes: all.length,
@@ -114,17 +127,28 @@ export class ProcessTree {
 
   async #list(): Promise<readonly number[]> {
     if (!hasProcfs()) return (await treeFromPs(this.#root)).map(({ pid }) => pid)
-    const found = [this.#root]
-    for (const pid of found) {
+    return (await this.#scan()).map(({ pid }) => pid)
+  }
+
+  async #scan(): Promise<readonly FoundProcess[]> {
+    const found: FoundProcess[] = [{ pid: this.#root, threads: [] }]
+    let threads = 0
+    const reader = (): ProcReader => (Math.max(threads, this.#threads) <= MAX_SYNC_THREADS ? SYNC_READER : this.#proc)
+    for (const process of found) {
       if (found.length > MAX_PROCESSES) break
+      const { pid } = process
+      process.threads = (await reader().threads(pid)) ?? []
+      threads += process.threads.length
       // children are listed per thread
       const children = await mapLimited(
         this.#limit,
-        (await this.#proc.threads(pid)) ?? [],
-        async id => await this.#proc.file(pid, `task/${id}/children`)
+        process.threads,
+        async id => await reader().file(pid, `task/${id}/children`)
       )
-      for (const text of children) found.push(...(text ?? '').split(' ').filter(Boolean).map(Number))
+      const pids = children.flatMap(text => (text ?? '').split(' ').filter(Boolean))
+      for (const child of pids) found.push({ pid: Number(child), threads: [] })
     }
+    this.#threads = threads
     return found
   }
 }
@@ -164,8 +188,10 @@ export class DeletedFiles {
   }
 }
 
-async function measureOne(pid: number, proc: ProcReader): Promise<{ cpuMs: number; bytes: number; threads: number }> {
-  const threads = (await proc.threads(pid)) ?? []
+async function measureOne(
+  { pid, threads }: FoundProcess,
+  proc: ProcReader
+): Promise<{ cpuMs: number; bytes: number; threads: number }> {
   // the main thread may have exited and would then report no memory
   const thread = threads.at(-1) ?? pid
   const [stat, memory] = await Promise.all([proc.file(pid, 'stat'), proc.file(pid, `task/${thread}/statm`)])

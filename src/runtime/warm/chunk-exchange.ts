@@ -1,44 +1,36 @@
-import {
-  chmodSync,
-  closeSync,
-  constants,
-  openSync,
-  readdirSync,
-  readSync,
-  unlinkSync,
-  writeFileSync,
-  writeSync
-} from 'node:fs'
+import { chmodSync, closeSync, constants, openSync, readSync, unlinkSync, writeFileSync, writeSync } from 'node:fs'
 import { lstat, mkdir, open, readdir, rename, unlink } from 'node:fs/promises'
 import { join } from 'node:path'
-import { Readable } from 'node:stream'
 import type { InputFile, Limits, SandboxDirs, TaskIo } from '../../model/task.ts'
 import { isDiskLow } from '../../fs/disk-reserve.ts'
 import { removeDirectory } from '../../fs/remove-tree.ts'
 import { outputFilesFailure, outputInvalidFailure, resultQuotaFailure, TaskFailure } from '../failures.ts'
 import { collectResults, EXTRA_ENTRIES } from '../result-area.ts'
 import { REQUEST_FIFO, WARM_DIR_VARIABLE } from './protocol.ts'
-import { MAX_SYNC_BYTES, takeSmallResults } from './small-results.ts'
+import {
+  ASYNC_CALLS,
+  type FileCalls,
+  MAX_SMALL_BYTES,
+  type SmallResult,
+  SYNC_CALLS,
+  takeSmallResults
+} from './small-results.ts'
 import { runFile } from '../../util/run-file.ts'
 
 type Collector = Pick<TaskIo, 'collect' | 'signal'>
 
-/**
- * Passes requests and input into a running sandbox, and takes results out of it. A trusted app's small files use
- * synchronous calls, since a trip through the thread pool costs more than the call. A hostile app could stall those
- * calls, and with them the node.
- */
+/** Passes requests and input into a running sandbox, and takes results out of it. */
 export class ChunkExchange {
   readonly #dirs: SandboxDirs
   readonly #fifo: number
-  readonly #isTrusted: boolean
+  readonly #calls: FileCalls
   /** beside the output directory, and not mounted in the sandbox */
   readonly #staging: string
   #input: readonly InputFile[] = []
 
   private constructor(dirs: SandboxDirs, fifo: number, isTrusted: boolean) {
     this.#dirs = dirs
-    this.#isTrusted = isTrusted
+    this.#calls = isTrusted ? SYNC_CALLS : ASYNC_CALLS
     this.#fifo = fifo
     this.#staging = `${dirs.output}.staging`
   }
@@ -67,7 +59,7 @@ export class ChunkExchange {
   }
 
   #isSync(bytes: number): boolean {
-    return this.#isTrusted && bytes <= MAX_SYNC_BYTES
+    return this.#calls === SYNC_CALLS && bytes <= MAX_SMALL_BYTES
   }
 
   /** A request is shorter than PIPE_BUF, so the write is atomic. */
@@ -86,22 +78,20 @@ export class ChunkExchange {
   }
 
   async hasOutput(): Promise<boolean> {
-    const { output } = this.#dirs
-    return (this.#isTrusted ? readdirSync(output) : await readdir(output)).length > 0
+    return (await this.#calls.list(this.#dirs.output)).length > 0
   }
 
   /**
-   * Empties the output directory into the collector, and returns the number of bytes.
+   * Empties the output directory. Small results are returned, so that the app need not wait until they are stored,
+   * and others go to the collector.
    * @throws TaskFailure for invalid results
    */
-  async collect(limits: Limits, io: Collector): Promise<number> {
+  async collect(limits: Limits, io: Collector): Promise<{ bytes: number; small: readonly SmallResult[] }> {
     // the app may have ignored ENOSPC since the last poll, leaving a truncated result
     if (await isDiskLow(this.#dirs.output)) throw new TaskFailure(resultQuotaFailure('disk', limits))
-    const files = this.#isTrusted ? takeSmallResults(this.#dirs.output, limits) : undefined
-    if (files === undefined) return await this.#collectStaged(limits, io)
-    for (const { path, content } of files)
-      await io.collect({ path, size: content.length, data: Readable.from([content]) })
-    return files.reduce((sum, { content }) => sum + content.length, 0)
+    const files = await takeSmallResults(this.#dirs.output, limits, this.#calls)
+    if (files === undefined) return { bytes: await this.#collectStaged(limits, io), small: [] }
+    return { bytes: files.reduce((sum, { content }) => sum + content.length, 0), small: files }
   }
 
   async #collectStaged(limits: Limits, { collect, signal }: Collector): Promise<number> {

@@ -1,40 +1,60 @@
 import { closeSync, constants, fstatSync, openSync, readdirSync, readSync, unlinkSync } from 'node:fs'
+import { open, readdir, unlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { comparePaths, pathProblem } from '../../model/paths.ts'
 import type { Limits } from '../../model/task.ts'
 
-export const MAX_SYNC_BYTES = 64 * 1024
-const MAX_SYNC_FILES = 16
+export const MAX_SMALL_BYTES = 64 * 1024
+const MAX_SMALL_FILES = 16
 
-interface SmallResult {
+export interface SmallResult {
   readonly path: string
   readonly content: Uint8Array
 }
 
+export interface FileCalls {
+  readonly list: (dir: string) => Promise<string[]> | string[]
+  /** undefined for anything but a regular file of at most this size */
+  readonly read: (path: string, maxBytes: number) => Promise<Uint8Array | undefined> | Uint8Array | undefined
+  readonly remove: (path: string) => Promise<void> | void
+}
+
+/** A trip through the thread pool costs more than the call, and the app is idle meanwhile. */
+export const SYNC_CALLS: FileCalls = { list: dir => readdirSync(dir), read: readSmallSync, remove: unlinkSync }
+/** A hostile app can stall a call on its directories, which must not stall the node. */
+export const ASYNC_CALLS: FileCalls = { list: async dir => await readdir(dir), read: readSmall, remove: unlink }
+
 /**
- * Reads and deletes the results if they are a few small, valid files without subdirectories. Otherwise it changes
- * nothing and returns undefined, so that the general collector reports any error.
+ * Reads and deletes the results if they are a few small, valid files without subdirectories, which the running app
+ * could swap for links. Otherwise it changes nothing and returns undefined, so that the general collector reports any
+ * error.
  */
-export function takeSmallResults(dir: string, limits: Limits): readonly SmallResult[] | undefined {
-  const paths = readdirSync(dir)
-  if (paths.length > Math.min(MAX_SYNC_FILES, limits.outputFiles)) return undefined
+export async function takeSmallResults(
+  dir: string,
+  limits: Limits,
+  calls: FileCalls
+): Promise<readonly SmallResult[] | undefined> {
+  const paths = await calls.list(dir)
+  if (paths.length > Math.min(MAX_SMALL_FILES, limits.outputFiles)) return undefined
   const files: SmallResult[] = []
-  let bytesLeft = Math.min(MAX_SYNC_BYTES, limits.outputBytes)
+  let bytesLeft = Math.min(MAX_SMALL_BYTES, limits.outputBytes)
   for (const path of paths.sort(comparePaths)) {
     if (path.includes('\ufffd') || pathProblem(path) !== undefined) return undefined
-    const content = readRegularFile(join(dir, path), bytesLeft)
+    const content = await calls.read(join(dir, path), bytesLeft)
     if (content === undefined) return undefined
     bytesLeft -= content.length
     files.push({ path, content })
   }
-  for (const path of paths) unlinkSync(join(dir, path))
+  for (const path of paths) await calls.remove(join(dir, path))
   return files
 }
 
-function readRegularFile(path: string, maxBytes: number): Uint8Array | undefined {
+const OPEN_FLAGS = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK
+
+function readSmallSync(path: string, maxBytes: number): Uint8Array | undefined {
   let fd: number | undefined
   try {
-    fd = openSync(path, constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK)
+    fd = openSync(path, OPEN_FLAGS)
     const stats = fstatSync(fd)
     if (!stats.isFile() || stats.size > maxBytes) return undefined
     const content = Buffer.alloc(stats.size)
@@ -43,5 +63,17 @@ function readRegularFile(path: string, maxBytes: number): Uint8Array | undefined
     return undefined
   } finally {
     if (fd !== undefined) closeSync(fd)
+  }
+}
+
+async function readSmall(path: string, maxBytes: number): Promise<Uint8Array | undefined> {
+  try {
+    await using file = await open(path, OPEN_FLAGS)
+    const stats = await file.stat()
+    if (!stats.isFile() || stats.size > maxBytes) return undefined
+    const { bytesRead, buffer } = await file.read(Buffer.alloc(stats.size))
+    return bytesRead === stats.size ? buffer : undefined
+  } catch {
+    return undefined
   }
 }

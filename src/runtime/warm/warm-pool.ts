@@ -74,13 +74,15 @@ export class WarmPool {
   /** Runs any task. Cold ones pass through here so that warm processes can make room for them. */
   async run(executor: Executor, task: Task, io: TaskIo): Promise<TaskOutcome> {
     if (task.platform !== 'host' && task.platform !== 'docker') return await executor.run(task, io)
-    if (task.isWarm !== true || process.platform !== 'linux') return await this.#runCold(executor, task, io)
+    // a process must not outlive the directory of its task's checkpoints
+    const isWarm = task.isWarm === true && task.checkpointDir === undefined
+    if (!isWarm || process.platform !== 'linux') return await this.#runCold(executor, task, io)
     const key = reuseKey(task, io)
     let spentMs = 0
     while (!this.#coldKeys.has(key)) {
       const member = await this.#acquire({ executor, key, task, io })
       if (member === undefined) return withoutRun(cancelledFailure())
-      const outcome = await member.process.run(withTimeLeft(task, spentMs), io).finally(() => this.#release(member))
+      const outcome = await member.process.run(withTimeLeft(task, spentMs), io, () => this.#release(member))
       if ('ok' in outcome) return withTimeSpent(outcome, spentMs)
       spentMs += outcome.spentMs
       if (outcome.next === 'unsupported') break

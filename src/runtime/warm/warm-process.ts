@@ -1,4 +1,5 @@
 import { randomUUID } from 'node:crypto'
+import { Readable } from 'node:stream'
 import { errorMessage } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type {
@@ -26,6 +27,7 @@ import { LogCapture } from '../log-capture.ts'
 import { exitFailure } from '../programs/program-outcome.ts'
 import { RunClock } from '../run-clock.ts'
 import { ChunkExchange } from './chunk-exchange.ts'
+import type { SmallResult } from './small-results.ts'
 import {
   encodeChunkRequest,
   MarkerScanner,
@@ -61,6 +63,8 @@ interface Chunk {
   isCancelled: boolean
   /** some of its results were passed on at the app's exit, so it cannot run again */
   hasResults?: true
+  /** results that the collector has yet to get */
+  small?: readonly SmallResult[]
   /** why this side stopped the process */
   failure?: Failure
 }
@@ -155,24 +159,39 @@ export class WarmProcess {
     this.#abort.abort()
   }
 
-  /** After a failure of the app the process is gone. */
-  async run(task: Task, io: TaskIo): Promise<TaskOutcome | NotRun> {
-    const fail = (failure: Failure): void => {
-      chunk.failure ??= failure
-      this.stop()
-    }
-    const clock = new RunClock(() => fail(timeoutFailure(task.limits)))
+  /**
+   * After a failure of the app the process is gone.
+   * @param onFree called once it can take another chunk, which may be before this one's results are stored
+   */
+  async run(task: Task, io: TaskIo, onFree: () => void): Promise<TaskOutcome | NotRun> {
+    const clock = new RunClock(() => this.#fail(chunk, timeoutFailure(task.limits)))
     const logs = new LogCapture(task.limits.logBytes, io.onLog)
     const chunk: Chunk = { task, io, clock, logs, isSent: false, setupMs: 0, isCancelled: false }
+    const outcome = await this.#run(chunk).finally(onFree)
+    if (!('ok' in outcome) || !outcome.ok) return outcome
+    try {
+      for (const { path, content } of chunk.small ?? [])
+        await io.collect({ path, size: content.length, data: Readable.from([content]) })
+      return outcome
+    } catch (error) {
+      return { ...outcome, ok: false, ...(io.signal.aborted ? cancelledFailure() : failureOf(error)) }
+    }
+  }
+
+  #fail(chunk: Chunk, failure: Failure): void {
+    chunk.failure ??= failure
+    this.stop()
+  }
+
+  async #run(chunk: Chunk): Promise<TaskOutcome | NotRun> {
+    const { io, clock } = chunk
     let drainTimer: NodeJS.Timeout | undefined
     const cancel = (): void => {
       // the owner wants the machine back
-      if (io.gate?.isOpen === false) return fail(cancelledFailure())
+      if (io.gate?.isOpen === false) return this.#fail(chunk, cancelledFailure())
       chunk.isCancelled = true
-      drainTimer = setTimeout(
-        () => fail(cancelledFailure()),
-        this.#isSetUp ? Math.min(MAX_DRAIN_MS, this.setupMs) : MAX_DRAIN_MS
-      )
+      const drainMs = this.#isSetUp ? Math.min(MAX_DRAIN_MS, this.setupMs) : MAX_DRAIN_MS
+      drainTimer = setTimeout(() => this.#fail(chunk, cancelledFailure()), drainMs)
       this.#wake()
     }
     const followGate = (): void => {
@@ -191,7 +210,7 @@ export class WarmProcess {
     if (io.signal.aborted) cancel()
     try {
       const serving = this.#serve(chunk).catch((error: unknown) => {
-        fail(error instanceof TaskFailure ? error.failure : collectorFailure(errorMessage(error)))
+        this.#fail(chunk, failureOf(error))
         return undefined
       })
       this.#serving = serving
@@ -252,10 +271,9 @@ export class WarmProcess {
     const sample = await this.#probe?.().catch(() => undefined)
     if (sample?.oomKilled === true) throw new TaskFailure(memoryFailure(task.limits))
     const isDiscarded = chunk.isCancelled
-    const outputBytes = await exchange.collect(
-      task.limits,
-      isDiscarded ? { signal: this.#abort.signal, collect: discardFile } : io
-    )
+    const collector = isDiscarded ? { signal: this.#abort.signal, collect: discardFile } : io
+    const { bytes: outputBytes, small } = await exchange.collect(task.limits, collector)
+    chunk.small = small
     const usage = { ...this.#usageOf(chunk, sample?.cpuMs), peakMemoryBytes: sample?.peakBytes ?? 0, outputBytes }
     this.#completed++
     this.#history = [...this.#history, task.chunk ?? 0].slice(-LIMITS.warmHistory)
@@ -339,6 +357,10 @@ export class WarmProcess {
     clearTimeout(this.#freezeTimer)
     this.#wake()
   }
+}
+
+function failureOf(error: unknown): Failure {
+  return error instanceof TaskFailure ? error.failure : collectorFailure(errorMessage(error))
 }
 
 export async function discardFile({ data }: OutputFile): Promise<void> {

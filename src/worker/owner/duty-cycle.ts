@@ -1,4 +1,4 @@
-import type { RunGate } from '../../model/task.ts'
+import type { RunGate, Usage } from '../../model/task.ts'
 
 /** One run/pause cycle. Long enough for container engines, which are slow to pause. */
 const PERIOD_MS = 1000
@@ -68,4 +68,10 @@ export class BothGates implements RunGate {
       for (const it of leave) it()
     }
   }
+}
+
+/** Adds the duty cycle's pauses to what a sandbox measured, since estimates need elapsed time. */
+export function withPauses(usage: Usage, share: number): Usage {
+  const { wallMs, setupMs } = usage
+  return { ...usage, wallMs: wallMs / share, ...(setupMs === undefined ? {} : { setupMs: setupMs / share }) }
 }

@@ -10,7 +10,8 @@ import {
 import { connectEngine, type ContainerEngine, findSocket } from '../../../src/runtime/containers/engine.ts'
 import { DEFAULT_IMAGE_RULES } from '../../../src/model/owner-rules.ts'
 import type { FileContent } from '../../../src/model/services.ts'
-import type { ContainerTask, Limits, Task, TaskIo, TaskOutcome } from '../../../src/model/task.ts'
+import type { ContainerTask, Executor, Limits, Task, TaskIo, TaskOutcome } from '../../../src/model/task.ts'
+import { WarmPool } from '../../../src/runtime/warm/warm-pool.ts'
 import { deadline } from '../../../src/util/deadline.ts'
 import { BUSYBOX, type TestImage } from './image.ts'
 
@@ -60,6 +61,8 @@ interface RunOptions {
   readonly cores?: () => number
   readonly task?: Partial<Task>
   readonly collect?: TaskIo['collect']
+  /** the script is the handler of an untrusted warm app, whose process lives on while its results are read */
+  readonly isWarm?: boolean
 }
 
 let serial = 0
@@ -91,7 +94,8 @@ export async function openRig(options: Partial<ContainerExecutorOptions> = {}): 
       HAS_ENGINE
         ? await containersOf(await connectEngine(SOCKET ?? '', deadline(60_000)), 'nightshift.task')
         : runningHere(),
-    run: async (image, script, more = {}) => await runScript(executor, image, script, more),
+    run: async (image, script, more = {}) =>
+      await (more.isWarm === true ? runWarm : runScript)(executor, image, script, more),
     close: async () => {
       await executor.close()
       await rm(scratchDir, { recursive: true, force: true })
@@ -99,8 +103,19 @@ export async function openRig(options: Partial<ContainerExecutorOptions> = {}): 
   }
 }
 
+async function runWarm(executor: Executor, image: TestImage, script: string, more: RunOptions): Promise<RunResult> {
+  const pool = new WarmPool({ slots: 1, memoryMiB: () => Infinity })
+  const pooled: Pick<Executor, 'run'> = {
+    run: async (task, io) => await pool.run(executor, { ...task, isWarm: true }, io)
+  }
+  const ready = String.raw`for fd in 1 2; do printf '\036%s\n' "$NIGHTSHIFT_WARM_TOKEN" >&$fd; done`
+  const request = 'read -r request <"$NIGHTSHIFT_WARM_DIR/requests"; export $request'
+  const app = [ready, request, script, 'status=$?; [ $status = 0 ] || exit $status', ready, 'sleep 600'].join('\n')
+  return await runScript(pooled, image, app, more).finally(async () => await pool.close())
+}
+
 async function runScript(
-  executor: ContainerExecutor,
+  executor: Pick<Executor, 'run'>,
   image: TestImage,
   script: string,
   more: RunOptions
