@@ -2,12 +2,14 @@ import { readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { JobView } from '../../../src/model/job-view.ts'
+import { until } from '../../support/command.ts'
 import { whyNoNetworks } from '../../support/netns.ts'
 import { UserMachines } from '../../support/user-machines.ts'
 import { VolunteerPool } from '../../support/volunteers.ts'
 import { FORGER } from './mixed-pool.ts'
 
 const MANUAL = await readFile(new URL('../../../docs/warm-apps.md', import.meta.url), 'utf8')
+const LINES = '--partitioner lines --param partitioner.count=1'
 const LOOP = /```sh\n(.*?)```/s.exec(MANUAL)?.[1] ?? ''
 
 /** The manual's loop. `n` counts the chunks of its process. */
@@ -30,8 +32,7 @@ describe.runIf((await whyNoNetworks()) === undefined)('a warm app on volunteers'
     await pool.writeApp(name, appWith(result))
     await pool.machines.output(`seq ${chunks} >numbers
       sed -i 's/"container"/"warm": true, &/' ${name}/manifest.json`)
-    const split = '--input numbers --partitioner lines --param partitioner.count=1'
-    const job = await pool.run(name, `${split} --assembler concat --param assembler.output=all`)
+    const job = await pool.run(name, `--input numbers ${LINES} --assembler concat --param assembler.output=all`)
     const expected = Array.from({ length: chunks }, (_, i) => `${i + 1} 1\n`).join('')
     expect(await readFile(pool.machines.path('out/all'), 'utf8')).toBe(expected)
     await pool.machines.output(`nightshift job get ${job.id} --out ${name}-done
@@ -53,6 +54,18 @@ describe.runIf((await whyNoNetworks()) === undefined)('a warm app on volunteers'
     expect(runs.filter(({ state }) => state === 'REJECTED')).toEqual([])
     expect(volunteers.map(({ strikes }) => strikes)).toEqual([0, 0, 0])
     expect(job.verification.suspect).toBe(false)
+  })
+
+  it('is checked by the coordinator while long runs of another job fill its cores', async () => {
+    await pool.writeApp('long', 'sleep 3000')
+    const { id } = JSON.parse(
+      await pool.machines.output(`seq 200 >many
+      NIGHTSHIFT_TRUSTED_FOLDERS=$PWD/long nightshift job run --app ./long --input many ${LINES} --trust local \\
+        --task-timeout 3600 --detach --output json`)
+    ) as JobView
+    await until(async () => (await pool.json<JobView>(`job describe ${id}`)).referenceRuns > 0)
+    expect((await run('short', '1', 3)).referenceRuns).toBeGreaterThan(0)
+    await pool.json(`job abort ${id}`)
   })
 
   it('is set up once for each slot, also beside a forger', async () => {

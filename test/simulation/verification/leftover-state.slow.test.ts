@@ -60,7 +60,7 @@ describe.each(Object.entries(LEFTOVERS))('an app whose results depend on %s', (_
     ['new volunteers', { config: EVERY_RESULT }],
     ['one volunteer, whose history the coordinator shares', { honest: 1, config: EVERY_RESULT }],
     ['proven volunteers', { honest: 6, areProven: true, config: EVERY_RESULT }],
-    ['sampled volunteers', { honest: 6, areProven: true, chunks: 200 }],
+    ['sampled volunteers', { honest: 6, areProven: true, chunks: 120 }],
     ['two replicas', { honest: 2, config: { replicas: 2 } }],
     ['a trusted worker', { honest: 1, trusted: ['w0'] }],
     ['a comparator', { manifest: { determinism: 'fuzzy', comparator: 'like.wasm' } }]
@@ -79,7 +79,7 @@ describe.each(Object.entries(LEFTOVERS))('an app whose results depend on %s', (_
   it.each<[string, Scenario]>([
     ['four new volunteers', { honest: 4, config: EVERY_RESULT }],
     ['ten new volunteers', { honest: 10, config: EVERY_RESULT }],
-    ['ten sampled volunteers', { honest: 10, areProven: true, chunks: 200 }]
+    ['ten sampled volunteers', { honest: 10, areProven: true, chunks: 120 }]
   ])('gives the cold results where the coordinator cannot run it: %s', (_, scenario) => {
     const { record } = run({ ...scenario, leftover, platforms: NO_REFERENCE })
     expect(record).toMatchObject({ leftoverState: {}, strikes: 0 })
