@@ -209,6 +209,10 @@ export async function sendFile(file: File, onSent: (bytes: number) => void, sign
   })
 }
 
+export async function putBytes(path: string, body: Blob, signal: AbortSignal): Promise<void> {
+  await send('PUT', path, { body, signal, headers: { 'content-type': 'application/octet-stream' } })
+}
+
 export async function downloadResponse(path: string, name: string): Promise<void> {
   saveBlob(await (await send('GET', path)).blob(), name)
 }

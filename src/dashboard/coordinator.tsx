@@ -1,4 +1,4 @@
-import { Box, Cpu, House, KeyRound, ListChecks, Plus, Users, Wallet } from 'lucide-react'
+import { Box, Cpu, House, KeyRound, ListChecks, Package, Plus, Users, Wallet } from 'lucide-react'
 import { type ComponentType, lazy, Suspense, useEffect } from 'react'
 import { Route, Switch, useRoute } from 'wouter'
 import type { UserView } from '../api/routes/accounts.ts'
@@ -26,6 +26,7 @@ const NewJobPage = lazyPage(async () => (await import('./pages/new-job/new-job.t
 const MachinesPage = lazyPage(async () => (await import('./pages/machines.tsx')).MachinesPage)
 const MachinePage = lazyPage(async () => (await import('./pages/machines.tsx')).MachinePage)
 const AppsPage = lazyPage(async () => (await import('./pages/apps.tsx')).AppsPage)
+const AssetsPage = lazyPage(async () => (await import('./pages/assets/assets.tsx')).AssetsPage)
 const PeoplePage = lazyPage(async () => (await import('./pages/users.tsx')).PeoplePage)
 const WalletPage = lazyPage(async () => (await import('./pages/wallet/wallet.tsx')).WalletPage)
 const KeysPage = lazyPage(async () => (await import('./pages/keys.tsx')).KeysPage)
@@ -40,6 +41,8 @@ const MENU: readonly MenuEntry[] = [
   { href: '/new', name: 'New job', icon: Plus },
   { href: '/machines', name: 'Machines', icon: Cpu },
   { href: '/apps', name: 'Apps and engines', icon: Box },
+  // "/assets" has the dashboard's own files
+  { href: '/models', name: 'Assets', icon: Package },
   { href: '/wallet', name: 'Wallet', icon: Wallet },
   { href: '/settings', name: 'Keys', icon: KeyRound }
 ]
@@ -81,6 +84,7 @@ function SignedIn({ user }: { user: UserView }) {
           <Route path="/machines" component={MachinesPage} />
           <Route path="/machines/:peer">{({ peer }) => <MachinePage key={peer} peer={peer} />}</Route>
           <Route path="/apps" component={AppsPage} />
+          <Route path="/models" component={AssetsPage} />
           <Route path="/people" component={PeoplePage} />
           <Route path="/wallet" component={WalletPage} />
           <Route path="/settings" component={KeysPage} />

@@ -8,7 +8,7 @@ import { PACKAGE_ROOT } from '../../util/program-files.ts'
 
 const DASHBOARD_DIR = join(PACKAGE_ROOT, 'dist/dashboard')
 /** Top-level dashboard paths. Routing happens in the client. */
-const PAGES = ['jobs', 'new', 'map', 'apps', 'machines', 'people', 'wallet', 'settings']
+const PAGES = ['jobs', 'new', 'map', 'apps', 'models', 'machines', 'people', 'wallet', 'settings']
 
 /**
  * Serves the dashboard. Its CSP forbids external resources and inline scripts, because names, logs and results are

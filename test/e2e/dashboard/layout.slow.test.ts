@@ -61,7 +61,7 @@ describe.skipIf(!hasBrowser)('every page, wide and narrow', () => {
   }
 
   it("passes axe on a coordinator, where a closed menu takes no focus and a small cost isn't hidden", async () => {
-    const lists = ['/', '/jobs', '/new', '/map', '/apps', '/people', '/wallet', '/settings', '/machines']
+    const lists = ['/', '/jobs', '/new', '/map', '/apps', '/models', '/people', '/wallet', '/settings', '/machines']
     const machine = `/machines/${lab.worker?.peerId ?? ''}`
     const page = await tour('coordinator', [...lists, ...jobs.map(id => `/jobs/${id}`), machine])
     await page.getByText(/^0\.0+\d{1,2} BYC$/).waitFor()

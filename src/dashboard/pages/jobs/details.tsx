@@ -3,10 +3,11 @@ import type { JobCosts } from '../../../coordinator/reports/costs.ts'
 import type { Explanation } from '../../../coordinator/reports/explain.ts'
 import { downloadResponse } from '../../connection.ts'
 import { type ListedJob, useApiQuery } from '../../data.ts'
+import { shortVersion } from '../../parts/asset-fields.tsx'
 import { MACHINE_COLUMN } from '../../parts/machine-grid.tsx'
 import { Facts, Section, TitledTable } from '../../parts/shell.tsx'
 import { LogBox, QueryView, sentence } from '../../parts/states.tsx'
-import { byc, count, countOf, duration, hasEnded, moment, short, shortId } from '../../format.ts'
+import { byc, bytes, count, countOf, duration, hasEnded, moment, short, shortId } from '../../format.ts'
 import { historyText } from '../../../model/job-history.ts'
 import type { JobView } from '../../../model/job-view.ts'
 
@@ -24,6 +25,12 @@ export function JobDetails({ job }: { job: ListedJob }) {
           Created: moment(job.createdAt ?? 0),
           Partitioner: run?.partitioner ?? job.templateInfo.partitioner,
           Assembler: run?.assembler ?? job.templateInfo.assembler,
+          ...Object.fromEntries(
+            Object.entries(run?.assets ?? {}).map(([slot, asset]) => [
+              `Asset for ${slot}`,
+              `${asset.label} ${shortVersion(asset.version)}, ${bytes(asset.bytes)}`
+            ])
+          ),
           Confidence: run === null ? undefined : confidenceText(run.verification),
           Ran: run === null ? undefined : `${countOf(run.executions, 'time')}, ${countOf(run.disputes, 'dispute')}`,
           'Kept until': run?.removedAt === undefined ? undefined : moment(run.removedAt),

@@ -3,10 +3,11 @@ import { Ellipsis, Pencil, Play, Square, Trash2 } from 'lucide-react'
 import { useState } from 'react'
 import { Link, useLocation } from 'wouter'
 import type { JobOrigin } from '../../../api/routes/job-details.ts'
-import { isNotFoundError } from '../../connection.ts'
+import { isNotFoundError, requestApi } from '../../connection.ts'
 import { type ListedJob, useApiQuery, useMe } from '../../data.ts'
 import { useChunkSteps, useLiveJob } from '../../live.ts'
-import { act } from '../../parts/act.ts'
+import { act, showDone, showError } from '../../parts/act.ts'
+import { withSharingQuestion } from '../../parts/asset-fields.tsx'
 import { JobStateBadge } from '../../parts/job-state.tsx'
 import { Mosaic } from '../../parts/mosaic.tsx'
 import { StatTile, NotFoundPage, PageHead, Panel } from '../../parts/shell.tsx'
@@ -31,6 +32,7 @@ import { fitsForm } from '../new-job/draft.ts'
 import { ChainPanel } from './chain.tsx'
 import { ChunkDrawer } from './chunks.tsx'
 import { JobDetails } from './details.tsx'
+import { DownloadsPanel } from './downloads.tsx'
 import { LogViewer } from './log.tsx'
 import { taskNoun } from './profile.ts'
 import { RetryButton } from './retry.tsx'
@@ -144,6 +146,7 @@ function JobView({ job }: { job: ListedJob }) {
             </div>
           </Panel>
         )}
+        <DownloadsPanel downloads={run?.downloads} />
         {hasChunks && <ChecksPanel run={run} />}
         {mosaic}
         {!(isDone && hasChunks) && tabs}
@@ -248,6 +251,12 @@ function EditButton({ job }: { job: ListedJob }) {
 function Actions({ job }: { job: ListedJob }) {
   const [, go] = useLocation()
   const path = `/v1/computing/jobs/${job.id}`
+  const start = async (): Promise<void> => {
+    await withSharingQuestion(async consent => {
+      if (consent.shareAssets === true) await requestApi('POST', `${path}/update`, consent)
+      await requestApi('POST', `${path}/run`)
+    }).then(() => showDone('Job started'), showError)
+  }
   const remove = async (): Promise<void> => {
     if (!confirm(`Delete ${job.name} and its results? This cannot be undone.`)) return
     if ((await act('DELETE', path, 'The job was deleted')) !== undefined) go('/jobs')
@@ -255,7 +264,7 @@ function Actions({ job }: { job: ListedJob }) {
   return (
     <>
       {job.run === null && (
-        <Button leftSection={<Play size={16} />} onClick={() => void act('POST', `${path}/run`, 'Job started')}>
+        <Button leftSection={<Play size={16} />} onClick={() => void start()}>
           Start
         </Button>
       )}

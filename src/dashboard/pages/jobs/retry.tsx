@@ -3,7 +3,7 @@ import { RotateCcw } from 'lucide-react'
 import { useState } from 'react'
 import type { JobOrigin } from '../../../api/routes/job-details.ts'
 import { type CatalogItem, type ListedJob, useApiQuery, useOwnerLabel } from '../../data.ts'
-import { act, showError } from '../../parts/act.ts'
+import { showError } from '../../parts/act.ts'
 import { count, shortId } from '../../format.ts'
 import { Command, quotedForPasting } from '../../parts/command.tsx'
 import { DialogButton, DialogForm } from '../../parts/dialog.tsx'
@@ -11,7 +11,7 @@ import { LoadingIndicator } from '../../parts/states.tsx'
 import { commandOfJob, pushCommand } from '../new-job/command-app.ts'
 import { settingFlags } from '../new-job/draft.ts'
 import type { Values } from '../../parts/schema-form.tsx'
-import { SettingsFields } from './settings.tsx'
+import { sendChanges, SettingsFields } from './settings.tsx'
 
 /** Stands for the code that the job has run so far. */
 const UNCHANGED = 'unchanged'
@@ -71,8 +71,7 @@ function Retry({ job, onDone }: { job: ListedJob; onDone: () => void }) {
     const fixed = isEdited ? await pushCommand(command, new AbortController().signal).catch(showError) : app
     if (fixed === undefined) return
     const body = fixed === UNCHANGED ? changes : { ...changes, app: fixed }
-    if ((await act('POST', `/v1/computing/jobs/${job.id}/retry`, 'Retrying failed chunks', body)) !== undefined)
-      onDone()
+    if (await sendChanges(`/v1/computing/jobs/${job.id}/retry`, body, 'Retrying failed chunks')) onDone()
   }
   const flags = [...(app === UNCHANGED ? [] : [`--app ${quotedForPasting(app)}`]), ...settingFlags(changes)]
   return (

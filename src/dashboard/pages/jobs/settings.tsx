@@ -1,9 +1,12 @@
 import { Button } from '@mantine/core'
 import { Pause, Play, SlidersHorizontal } from 'lucide-react'
 import { useState } from 'react'
+import type { AssetChoices } from '../../../model/asset.ts'
 import type { JobSettings } from '../../../model/job.ts'
+import { requestApi } from '../../connection.ts'
 import type { JsonSchema, ListedJob } from '../../data.ts'
-import { act } from '../../parts/act.ts'
+import { act, showDone, showError } from '../../parts/act.ts'
+import { AssetFields, assetsOfJob, withSharingQuestion } from '../../parts/asset-fields.tsx'
 import { DialogButton, DialogForm } from '../../parts/dialog.tsx'
 import { SchemaForm, type Values } from '../../parts/schema-form.tsx'
 import { TOLERANCE_FIELD } from '../new-job/draft.ts'
@@ -34,7 +37,28 @@ interface SettingsFieldsProps {
 export function SettingsFields({ job, changes, onChange }: SettingsFieldsProps) {
   const current: Values = job.run?.settings ?? {}
   const fields = Object.entries(FIELDS).map(([name, field]) => [name, { ...field, default: current[name] }] as const)
-  return <SchemaForm schema={{ properties: Object.fromEntries(fields) }} values={changes} onChange={onChange} />
+  return (
+    <>
+      <AssetFields
+        defaults={assetsOfJob(job.run)}
+        chosen={(changes['assets'] ?? {}) as AssetChoices}
+        onChange={assets => onChange({ ...changes, assets })}
+      />
+      <SchemaForm schema={{ properties: Object.fromEntries(fields) }} values={changes} onChange={onChange} />
+    </>
+  )
+}
+
+/** Sends what `SettingsFields` has collected. Returns whether it was applied. */
+export async function sendChanges(path: string, changes: Values, done: string): Promise<boolean> {
+  try {
+    await withSharingQuestion(async consent => await requestApi('POST', path, { ...changes, ...consent }))
+    showDone(done)
+    return true
+  } catch (error) {
+    showError(error)
+    return false
+  }
 }
 
 /** Pauses, resumes and changes an unfinished job. */
@@ -89,7 +113,7 @@ export function EndingButtons({ job }: { job: ListedJob }) {
 function Update({ job, onDone }: { job: ListedJob; onDone: () => void }) {
   const [changes, setChanges] = useState<Values>({})
   const send = async (): Promise<void> => {
-    if ((await act('POST', `/v1/computing/jobs/${job.id}/update`, 'Settings changed', changes)) !== undefined) onDone()
+    if (await sendChanges(`/v1/computing/jobs/${job.id}/update`, changes, 'Settings changed')) onDone()
   }
   return (
     <DialogForm verb="Save" isReady={Object.keys(changes).length > 0} onSend={send}>

@@ -1,9 +1,11 @@
 import { addressOf, locationOf } from '../../../model/address.ts'
 import type { JobOrigin } from '../../../api/routes/job-details.ts'
+import type { AssetChoices } from '../../../model/asset.ts'
 import type { DataLocation } from '../../../model/block.ts'
 import type { SettingWith } from '../../../model/job-settings.ts'
 import type { SentFile } from '../../connection.ts'
 import type { ListedJob, JsonSchema } from '../../data.ts'
+import { assetsOfJob } from '../../parts/asset-fields.tsx'
 import { quotedForPasting } from '../../parts/command.tsx'
 import type { Values } from '../../parts/schema-form.tsx'
 import { commandOfJob } from './command-app.ts'
@@ -21,6 +23,8 @@ export interface Draft {
   readonly assembler: string
   readonly params: { readonly partitioner: Values; readonly app: Values; readonly assembler: Values }
   readonly config: Values
+  /** by slot, in place of those that the app names */
+  readonly assets?: AssetChoices | undefined
   /** URL of remote input, such as `s3://bucket/logs/*.gz` */
   readonly address: string
   /** id of the secret for `address` */
@@ -66,15 +70,16 @@ export function draftOf(job: ListedJob, userId: string | undefined): Draft {
     assembler: engine('assembler'),
     params: { partitioner: params.partitioner, app: params.app, assembler: params.assembler },
     config,
+    assets: isOwn ? assetsOfJob(run) : {},
     ...dataSourceFields(dataSource),
     ...(isOwn ? {} : { secret: '', template: '', config: inheritedFrom(config) })
   }
 }
 
 /** A draft as its owner edits it. Unlike a copy, it keeps its destination. */
-export function editedDraftOf(job: ListedJob, { reuse }: JobOrigin): Draft {
+export function editedDraftOf(job: ListedJob, { reuse, assets }: JobOrigin): Draft {
   const destination = job.dataDestination === null ? undefined : addressOf(job.dataDestination)
-  return { ...draftOf(job, job.templateInfo.owner), reuse, description: job.description, destination }
+  return { ...draftOf(job, job.templateInfo.owner), reuse, assets, description: job.description, destination }
 }
 
 /** Whether the form can hold all of a draft. One that the API has made may have more. */
@@ -205,6 +210,7 @@ export function bodyOf({ name, kind, command, ...draft }: Draft, app: string, fi
     ...(kind === 'command' || template === '' ? {} : { templateId: template }),
     ...(draft.reuse === undefined ? {} : { reuse: draft.reuse }),
     ...(files.length === 0 ? {} : { files }),
+    assets: kind === 'app' && Object.keys(draft.assets ?? {}).length > 0 ? draft.assets : undefined,
     inputFrom: files.length > 0 || isAddress(address) ? undefined : draft.inputFrom,
     dataSource: isAddress(address) ? locationOf(address, secretId) : undefined,
     dataDestination: destination === undefined ? undefined : locationOf(destination, secretId)
@@ -234,7 +240,7 @@ export function commandOf(draft: Draft, files: readonly NamedFile[]): string {
     ...Object.entries(params.app).map(([key, value]) => option(`app.${key}`, value)),
     ...Object.entries(params.partitioner).map(([key, value]) => option(`partitioner.${key}`, value)),
     ...Object.entries(params.assembler).map(([key, value]) => option(`assembler.${key}`, value)),
-    ...settingFlags(config),
+    ...settingFlags({ ...config, assets: draft.assets }),
     ...(draft.reuse === undefined ? [] : [`--reuse ${draft.reuse}`]),
     ...input.map(file => `--input ${file}`),
     ...(destination === undefined ? [] : [`--out ${quotedForPasting(destination)}`]),
@@ -243,7 +249,7 @@ export function commandOf(draft: Draft, files: readonly NamedFile[]): string {
 }
 
 /** A job's settings as options of the command line. */
-export function settingFlags(config: Values): readonly string[] {
+export function settingFlags({ assets = {}, ...config }: Values): readonly string[] {
   // Setting names are untrusted too.
   const flag = (key: string): string =>
     quotedForPasting(`--${key.replaceAll(/[A-Z]/g, letter => `-${letter.toLowerCase()}`)}`)
@@ -252,7 +258,10 @@ export function settingFlags(config: Values): readonly string[] {
     key === 'memoryMiB'
       ? setting('memory', `${value}M`)
       : `${flag(key)}${/^\w/.test(value) ? ' ' : '='}${quotedForPasting(value)}`
-  return Object.entries(config).flatMap(([key, value]) =>
-    value === false ? [] : [value === true ? flag(key) : setting(key, String(value))]
-  )
+  return [
+    ...Object.entries(assets as AssetChoices).map(([slot, name]) => `--asset ${quotedForPasting(`${slot}=${name}`)}`),
+    ...Object.entries(config).flatMap(([key, value]) =>
+      value === false ? [] : [value === true ? flag(key) : setting(key, String(value))]
+    )
+  ]
 }

@@ -3,6 +3,7 @@ import { Play } from 'lucide-react'
 import { useState } from 'react'
 import { Link, useLocation, useSearchParams } from 'wouter'
 import type { JobOrigin } from '../../../api/routes/job-details.ts'
+import type { AssetChoices } from '../../../model/asset.ts'
 import { requestApi } from '../../connection.ts'
 import { type CatalogItem, type ListedJob, type JsonSchema, useApiQuery, useMe, useOwnerLabel } from '../../data.ts'
 import { SchemaForm, type Values } from '../../parts/schema-form.tsx'
@@ -27,6 +28,7 @@ import { SaveTemplate } from './save-template.tsx'
 import { useSentFiles } from './sent-files.ts'
 import { type Template, withApp, withTemplate } from './templates.ts'
 import { showError } from '../../parts/act.ts'
+import { AssetFields, withSharingQuestion } from '../../parts/asset-fields.tsx'
 import { Form } from '../../parts/form.tsx'
 
 export function NewJobPage() {
@@ -58,11 +60,11 @@ export function NewJobPage() {
   }
   const { job } = earlier.data
   const isOwn = job.templateInfo.owner === user?.id
-  const { files = [], inputFrom } = isOwn ? origin.data : {}
+  const { files = [], inputFrom, assets } = isOwn ? origin.data : {}
   if (query.has('edit') && isOwn && job.run === null)
     return <JobForm key={job.id} {...lists} first={editedDraftOf(job, origin.data)} files={files} replaces={job.id} />
   const copy = { ...draftOf(job, user?.id), inputFrom, reuse: query.has('reuse') ? job.id : undefined }
-  return <JobForm key={job.id} {...lists} first={copy} files={files} />
+  return <JobForm key={job.id} {...lists} first={job.run === null ? { ...copy, assets } : copy} files={files} />
 }
 
 interface JobFormProps {
@@ -73,6 +75,12 @@ interface JobFormProps {
   readonly files: JobOrigin['files']
   /** the draft that is being edited */
   readonly replaces?: string
+}
+
+/** A manifest's `assets` may be some other tool's. */
+function assetsNamedIn(assets: unknown): AssetChoices {
+  if (typeof assets !== 'object' || assets === null || Array.isArray(assets)) return {}
+  return Object.fromEntries(Object.entries(assets).filter(([, name]) => typeof name === 'string'))
 }
 
 /** Removes the draft that an edited one replaces, unless it was started meanwhile. */
@@ -90,7 +98,7 @@ function JobForm({ apps, engines, templates, first, files: earlierFiles, replace
   const input = useSentFiles(earlierFiles)
   const typed = useCommandApp(draft.kind === 'command' ? draft.command : '')
   const [, go] = useLocation()
-  const app = useApiQuery<{ block: { paramsSchema?: JsonSchema } }>(
+  const app = useApiQuery<{ block: { paramsSchema?: JsonSchema; manifest: { assets?: unknown } } }>(
     draft.app === '' ? undefined : `/v1/dev/blocks/${encodeURIComponent(draft.app)}`
   )
   const change = (part: Partial<Draft>): void => setDraft(before => ({ ...before, ...part }))
@@ -116,13 +124,13 @@ function JobForm({ apps, engines, templates, first, files: earlierFiles, replace
   const submit = async (isStarted: boolean): Promise<void> => {
     setIsStarting(true)
     setError(undefined)
-    await requestApi<{ job: ListedJob }>('POST', '/v1/computing/jobs', { ...body, run: isStarted }).then(
-      async ({ job }) => {
-        if (replaces !== undefined) await removeDraft(replaces).catch(showError)
-        go(`/jobs/${job.id}`, { replace: replaces !== undefined })
-      },
-      setError
-    )
+    await withSharingQuestion(
+      async consent =>
+        await requestApi<{ job: ListedJob }>('POST', '/v1/computing/jobs', { ...body, ...consent, run: isStarted })
+    ).then(async ({ job }) => {
+      if (replaces !== undefined) await removeDraft(replaces).catch(showError)
+      go(`/jobs/${job.id}`, { replace: replaces !== undefined })
+    }, setError)
     setIsStarting(false)
   }
   const hasBadOutput =
@@ -175,6 +183,13 @@ function JobForm({ apps, engines, templates, first, files: earlierFiles, replace
                   </MutedText>
                 )}
                 {typed.error !== undefined && <FailureNotice error={typed.error} />}
+                {draft.kind === 'app' && (
+                  <AssetFields
+                    defaults={assetsNamedIn(app.data?.block.manifest.assets)}
+                    chosen={draft.assets ?? {}}
+                    onChange={assets => change({ assets })}
+                  />
+                )}
                 {draft.kind === 'app' && (
                   <SchemaForm
                     schema={app.data?.block.paramsSchema}

@@ -21,7 +21,8 @@ const SOURCES: Readonly<Record<JobPlan['chunk']['source'], string>> = {
 
 /** Estimated cost and duration, based on current offers. */
 export function PlanOf({ body, hasData }: { body: object; hasData: boolean }) {
-  const [text] = useDebouncedValue(JSON.stringify(body), DEBOUNCE_MS)
+  // A plan shares nothing. The user is asked at the start.
+  const [text] = useDebouncedValue(JSON.stringify({ ...body, shareAssets: true }), DEBOUNCE_MS)
   const plan = useQuery({
     queryKey: ['plan', text],
     queryFn: async ({ signal }) =>

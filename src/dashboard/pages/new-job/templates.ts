@@ -32,13 +32,20 @@ function defaultsOf(draft: Draft, template: Template, all: readonly Template[]):
 
 export function withTemplate(draft: Draft, template: Template, all: readonly Template[]): Draft {
   const { id, app, dataSource } = template
-  return { ...draft, ...defaultsOf(draft, template, all), template: id, app, ...dataSourceFields(dataSource) }
+  return {
+    ...draft,
+    ...defaultsOf(draft, template, all),
+    template: id,
+    app,
+    assets: {},
+    ...dataSourceFields(dataSource)
+  }
 }
 
 /** Chooses an app with the template that came with it, as `job run` does. The data stays the user's choice. */
 export function withApp(draft: Draft, app: CatalogItem | undefined, all: readonly Template[]): Draft {
   const own = all.find(({ cameWith, owner }) => app !== undefined && cameWith === app.name && owner === app.owner)
-  const chosen = { ...draft, template: '', app: app?.id ?? '' }
+  const chosen = { ...draft, template: '', app: app?.id ?? '', assets: {} }
   if (own === undefined) return { ...chosen, params: { ...draft.params, app: {} } }
   const defaults = defaultsOf(draft, own, all)
   return { ...chosen, ...defaults, config: { ...draft.config, ...defaults.config } }

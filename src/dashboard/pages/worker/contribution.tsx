@@ -4,6 +4,7 @@ import type { CurrentJob } from '../../../worker/current-work.ts'
 import type { WorkerStatus } from '../../../worker/reports.ts'
 import { useApiQuery } from '../../data.ts'
 import { byc, count, countOf, duration, shortId, since } from '../../format.ts'
+import { DownloadProgress } from '../../parts/download.tsx'
 import { ProgressBar } from '../../parts/job-state.tsx'
 import { donated, labName, submitterName } from './wording.ts'
 
@@ -54,6 +55,11 @@ export function Contribution({ status }: { status: WorkerStatus }) {
           )}
         </ul>
       )}
+      {status.downloads?.map(download => (
+        <DownloadProgress key={`${download.coordinator} ${download.job} ${download.what}`} download={download}>
+          For <bdi>{labName(status, download.coordinator)}</bdi>:
+        </DownloadProgress>
+      ))}
       <dl className="night-totals numbers">
         <div>
           <dt>Time donated</dt>
