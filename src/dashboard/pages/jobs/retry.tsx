@@ -63,8 +63,8 @@ function Retry({ job, onDone }: { job: ListedJob; onDone: () => void }) {
   const [chosen, setChosen] = useState<string | null>(null)
   const [changes, setChanges] = useState<Values>({})
   const choices = useAppChoices(job)
-  if (choices === undefined) return <LoadingIndicator />
-  const app = earlier === undefined ? (chosen ?? choices.preferred) : UNCHANGED
+  if (earlier === undefined && choices === undefined) return <LoadingIndicator />
+  const app = earlier === undefined ? (chosen ?? choices?.preferred ?? UNCHANGED) : UNCHANGED
   const { done = 0, total = 0 } = job.run?.chunks ?? {}
   const retry = async (): Promise<void> => {
     const isEdited = earlier !== undefined && command !== earlier
@@ -83,7 +83,7 @@ function Retry({ job, onDone }: { job: ListedJob; onDone: () => void }) {
         <Select
           label="App"
           description="Push a fixed version of the app to choose it here"
-          data={choices.options}
+          data={choices?.options}
           value={app}
           onChange={setChosen}
           allowDeselect={false}
