@@ -2,7 +2,6 @@
 // these plans.
 import { attemptIsLive } from '../../../model/states.ts'
 import {
-  type Attempt,
   attemptsIn,
   countedValue,
   largestAgreement,
@@ -19,7 +18,7 @@ import { maxColluders, referenceFailures } from '../collusion/unable-hosts.ts'
 import { chunkNumericClass, isVerifiable } from '../comparability.ts'
 import { canRunReference } from '../local-checks.ts'
 import { fixedReplicas } from '../policy.ts'
-import { isWarmRun, runsWarm } from '../warm-runs.ts'
+import { isWarmRun } from '../warm-runs.ts'
 import { referenceResult } from './repeat-runs.ts'
 
 export type WarmPlan =
@@ -51,17 +50,11 @@ export function seekColdRun(
   const holders = revealedAttempts(chunk).filter(attempt => countedValue(attempt) === value)
   const isHere = canRunHere(state, job, chunk)
   const differs = resultsDiffer(chunk)
-  // a result that decides by itself must be a cold one
+  // a reference run overrides all others, so it must be a cold one
   const reference = referenceResult(state, chunk)
-  const overriding = (reference === undefined ? holders.filter(isAuthoritative) : [reference]).filter(isWarmRun)
-  if (
-    overriding.length > 0 &&
-    (differs || chunk.runsCold === true) &&
-    (reference !== undefined || (differs && !isHere))
-  )
-    return { kind: 'withdraw', attempts: overriding }
-  if (!holders.every(isWarmRun))
-    return !isHere && runsWarm(job) && hasWithdrawnOther(chunk, value) ? { kind: 'go-cold', isProved: true } : undefined
+  if (reference !== undefined && isWarmRun(reference) && (differs || chunk.runsCold === true))
+    return { kind: 'withdraw', attempts: [reference] }
+  if (!holders.every(isWarmRun)) return undefined
   const isRoutine = !differs && chunk.runsCold !== true
   if (isRoutine && !isColdCheckDue(job, chunk)) return awaitsColdCheck(job) ? WAIT : undefined
   if (isHere) return chunk.audit === 'trusted' && !isRoutine ? WAIT : { kind: 'run-cold', isHere, isRoutine }
@@ -96,12 +89,6 @@ function canRunHere(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
 
 function isAnyHostLeft(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
   return participants(state, job).some(worker => worker.connected && mayRun(job, chunk, worker, Infinity))
-}
-
-/** True if a trusted worker's warm result was set aside, and cold runs have given another. */
-function hasWithdrawnOther({ attempts }: Chunk, value: string): boolean {
-  const isOther = ({ state, result }: Attempt): boolean => state === 'REVOKED' && result?.value !== value
-  return attempts.some(attempt => isAuthoritative(attempt) && isWarmRun(attempt) && isOther(attempt))
 }
 
 /** A job has its second cold check after this many results, and each further one after this multiple. */

@@ -34,8 +34,8 @@ export function excuseFor(
   const supporters = revealedAttempts(chunk).filter(other => countedValue(other) === accepted)
   const excuse = excuseByMachine(state, found, accepted, supporters)
   if (excuse !== undefined) return excuse
-  if (supporters.every(isWarmRun) && supporters.length > 0) return 'unclear'
-  return mayStemFromState(state, chunk, attempt) ? 'leftover-state' : undefined
+  const lacksColdRun = supporters.length > 0 && supporters.every(isWarmRun)
+  return lacksColdRun || mayStemFromState(state, chunk, attempt) ? 'leftover-state' : undefined
 }
 
 function excuseByMachine(

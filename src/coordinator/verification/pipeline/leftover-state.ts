@@ -44,10 +44,9 @@ export function withdrawWarmResults(turn: Turn, job: Job, chunk: Chunk, attempts
   for (const attempt of attempts) withdraw(turn, { job, chunk, attempt }, leftoverState?.isProved !== false)
   chunk.runsCold = true
   if (chunk.state === 'VERIFIED') return
-  if (leftoverState === undefined) {
-    if (attempts.some(({ worker }) => worker === turn.state.self)) chunk.audit = 'trusted'
-    else chunk.quorum = Math.max(chunk.quorum, openAttempts(chunk).length + 1)
-  } else {
+  // until the job goes cold, only reference runs are withdrawn
+  if (leftoverState === undefined) chunk.audit = 'trusted'
+  else {
     chunk.disputed &&= resultsDiffer(chunk)
     if (openAttempts(chunk).length === 0) {
       chunk.quorum = firstQuorum(job)

@@ -279,7 +279,7 @@ const BLAMELESS = {
   'numeric-class': ['RESULTS_DIFFER', 'the two come from different kinds of machine'],
   'near-miss': ['RESULTS_DIFFER', 'honest machines differ like that'],
   'not-understood': ['RESULTS_DIFFER', 'the comparator cannot judge such files'],
-  'leftover-state': ['RESULTS_DIFFER', 'earlier chunks in its warm process may have changed it'],
+  'leftover-state': ['RESULTS_DIFFER', 'earlier chunks in a warm process may have changed one of the two'],
   unclear: ['WRONG_RESULT', 'too few others vouch for the accepted one']
 } as const
 
