@@ -23,6 +23,8 @@ export function showLab(lab: LabView): void {
   setChildren(byId('news-items'), (lab.news ?? []).map(newsItem), byId('news'))
   // The server has rendered it, with raw HTML escaped.
   if (lab.aboutHtml !== shownAbout) byId('about').innerHTML = shownAbout = lab.aboutHtml
+  // Wide ones scroll, also by keyboard.
+  for (const table of byId('about').querySelectorAll('table')) table.tabIndex = 0
   byId('about').hidden = lab.aboutHtml === ''
   setChildren(byId('jobs'), lab.jobs.map(jobItem), byId('work'))
   const { publicName, team } = savedNames()

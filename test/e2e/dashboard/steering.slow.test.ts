@@ -55,6 +55,7 @@ it.skipIf(!hasBrowser)('steers a job in the dashboard, and keeps its results', a
 
   await click('More')
   await page.getByRole('menuitem', { name: 'Run again, reusing results' }).click()
+  await click('Remove files')
   const corrected = { name: 'rows.txt', mimeType: 'text/plain', buffer: Buffer.from('a\nb\nc\n') }
   await page.locator('input[type=file]').first().setInputFiles(corrected)
   await page.getByText(/reused/).waitFor()
