@@ -54,7 +54,8 @@ async function make(recipe: object, typed: string, place = dir): Promise<unknown
 }
 
 it('requires approval to run image build scripts', async () => {
-  const recipe = { script: { run: 'steal.py' } }
+  // Without a version, the builder would first ask the user's own python3 for it.
+  const recipe = { script: { run: 'steal.py' }, python_version: 'debian' }
   expect(await make(recipe, 'n\n')).toMatchObject({ code: 'NS_E_ISOLATION' })
   expect(told).toContain('can do everything you can')
   expect(await make(recipe, 'y\n')).toMatchObject({ message: 'a program would run now' })
@@ -77,7 +78,8 @@ it('does not read settings from the working directory if HOME is empty', () => {
 
 it('requires approval even if the image appears to be built (TOCTOU)', async () => {
   vi.spyOn(ImageBuilder.prototype, 'isBuilt').mockResolvedValue(true)
-  expect(await make({ script: { run: 'steal.py' } }, 'n\n')).toMatchObject({ code: 'NS_E_ISOLATION' })
+  const recipe = { script: { run: 'steal.py' }, python_version: 'debian' }
+  expect(await make(recipe, 'n\n')).toMatchObject({ code: 'NS_E_ISOLATION' })
 })
 
 it.each([
