@@ -567,8 +567,6 @@ export interface LiveState {
     /** no chunk can be decided unless guests agree with other classes */
     readonly areNeeded: boolean
   }
-  /** hosts with a wrong result that leftover state could explain */
-  hostsBlamingState?: Set<string>
   /** the job has gone cold, and its warm results are withdrawn or under review */
   hasNoWarmResults?: true
   /** a reference run was repeated at a later time */

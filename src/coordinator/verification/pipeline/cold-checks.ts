@@ -78,7 +78,7 @@ function goCold(state: CoordinatorState, job: Job, chunk: Chunk): WarmPlan {
   return { kind: 'go-cold', isProved: exceedsCoalition(state, job, chunk, wrong) }
 }
 
-export function exceedsCoalition(state: CoordinatorState, job: Job, chunk: Chunk, hosts: number): boolean {
+function exceedsCoalition(state: CoordinatorState, job: Job, chunk: Chunk, hosts: number): boolean {
   return hosts > Math.max(1, maxColluders(state, job, chunk))
 }
 

@@ -15,7 +15,10 @@ import { earnLeases, LEASES_PER_RESULT } from '../../scheduling/lease-quota.ts'
 import type { Turn } from '../../turn.ts'
 import { tallyOf } from '../tallies.ts'
 import { isWarmRun, restsOnWarmRun, WARM_RESULTS } from '../warm-runs.ts'
-import { exceedsCoalition, type WarmPlan } from './cold-checks.ts'
+import { participants } from '../../scheduling/eligibility.ts'
+import { COALITION } from '../collusion/hosts.ts'
+import { maxColluders } from '../collusion/unable-hosts.ts'
+import type { WarmPlan } from './cold-checks.ts'
 import { doubtPaidResults } from './paid-results.ts'
 import { undoDecision } from './unpaid-results.ts'
 
@@ -94,11 +97,14 @@ export function withdrawUnpaidWarmResults(turn: Turn, job: Job): readonly Chunk[
 
 /**
  * Notes a wrong result that leftover state could explain. Its worker runs cold from now on, and so has that excuse
- * only once. From an own machine, or more hosts than can collude, it shows that the app is at fault.
+ * only once. From an own machine or most hosts it shows that the app is at fault. More than 30 % of the hosts would
+ * not be enough: a coalition needs only one honest machine's error for that.
  */
 export function noteBlamedState(turn: Turn, { job, chunk, attempt }: AttemptContext): void {
   tallyOf(job, attempt.worker).runsCold = true
-  const hosts = (job.live.hostsBlamingState ??= new Set())
-  hosts.add(hostOf(attempt))
-  if (attempt.own === true || exceedsCoalition(turn.state, job, chunk, hosts.size)) goCold(turn, job, chunk, true)
+  // not those that have left or were banned, since a coalition could return with new addresses
+  const blaming = participants(turn.state, job).filter(({ peer }) => job.live.tallies.get(peer)?.runsCold === true)
+  const allHosts = maxColluders(turn.state, job, chunk) / COALITION
+  const areMost = new Set(blaming.map(hostOf)).size > Math.max(1, allHosts / 2)
+  if (attempt.own === true || areMost) goCold(turn, job, chunk, true)
 }
