@@ -52,6 +52,26 @@ export function pathPattern(
 }
 
 /**
+ * The files that match any of the patterns, or all if there are none.
+ * @param unmatched makes the error for a pattern that matches no file, which may be a typing mistake
+ */
+export function selectByPatterns<T extends { readonly path: string }>(
+  files: readonly T[],
+  patterns: readonly string[] | undefined,
+  unmatched: (pattern: string) => Error,
+  options = { hidden: true }
+): readonly T[] {
+  if (patterns === undefined) return files
+  const matchesAny = pathPattern(patterns, options)
+  const selected = files.filter(({ path }) => matchesAny(path))
+  for (const pattern of patterns) {
+    const matches = pathPattern(pattern, options)
+    if (!selected.some(({ path }) => matches(path))) throw unmatched(pattern)
+  }
+  return selected
+}
+
+/**
  * Wildcard matching that backtracks only to the last wildcard: extending an earlier one would only leave fewer values
  * for the rest.
  * @param step called for each comparison

@@ -1,7 +1,7 @@
 import { realpath, stat } from 'node:fs/promises'
 import { basename, resolve } from 'node:path'
-import picomatch from 'picomatch'
 import { listDirectoryFiles } from '../../fs/list-files.ts'
+import { selectByPatterns } from '../../fs/path-pattern.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { totalSize } from '../../model/files.ts'
 import { someOf } from '../../model/labels.ts'
@@ -54,8 +54,7 @@ export async function listLocalSource(
   const maxFiles = files === undefined ? LIMITS.assetFiles : LIMITS.inputFiles
   const all = await listDirectoryFiles(source, { ignored: CLUTTER, maxFiles, allowsExternal: true }).catch(refuse)
   if (all.length > maxFiles) requireAssetLimits(all)
-  const matches = files === undefined ? () => true : picomatch([...files], { dot: true })
-  const matching = all.filter(({ path }) => matches(path))
+  const matching = selectByPatterns(all, files, pattern => unreadable(`no file matches ${pattern}`))
   const hiddenPaths = matching.map(({ path }) => path).filter(isHidden)
   if (hidden === undefined && hiddenPaths.length > 0)
     throw new NightshiftError(
@@ -64,8 +63,7 @@ export async function listLocalSource(
       { remedy: '--hidden sends them, and --no-hidden leaves them out; in a program, set "hidden" to true or false' }
     )
   const kept = matching.filter(({ path }) => hidden === true || !isHidden(path))
-  if (kept.length === 0)
-    throw unreadable(files === undefined ? 'it holds no file' : `no file matches ${files.join(' or ')}`)
+  if (kept.length === 0) throw unreadable('it holds no file')
   requireAssetLimits(kept)
   const root = await realpath(source)
   await checkModelSymlinks(

@@ -123,6 +123,11 @@ serve(lambda: pathlib.Path(os.environ['TASK_RESULTS_DIR'], 'out').write_text(wor
     ['a name that is not there', 'nightshift job run --app ./say --asset model=nothing', 'NS_E_ASSET'],
     ['a path that is not there', 'nightshift asset push x ./nothing', 'NS_E_INPUT_UNREADABLE'],
     ['an empty directory', 'mkdir -p void; nightshift asset push x ./void', 'NS_E_INPUT_UNREADABLE'],
+    [
+      'a glob that matches nothing',
+      'nightshift asset push x ./old --files word --files wieghts',
+      'NS_E_INPUT_UNREADABLE'
+    ],
     ['name and source exchanged', 'nightshift asset push ./old x', 'NS_E_USAGE'],
     ['no slot', 'nightshift job run --app ./say --asset ./old', 'NS_E_USAGE'],
     ['a name that is also a directory', 'nightshift job run --app ./say --asset model=old', 'NS_E_USAGE'],

@@ -4,8 +4,8 @@ import { createWriteStream } from 'node:fs'
 import { mkdir, open, readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
-import picomatch from 'picomatch'
 import { readRemoteFile, withRemoteRetries } from '../../../data/sources/remote-stores.ts'
+import { selectByPatterns } from '../../../fs/path-pattern.ts'
 import { removeTree } from '../../../fs/remove-tree.ts'
 import { locationOf } from '../../../model/address.ts'
 import { HUB_PREFIX, type ListedFile } from '../../../model/asset.ts'
@@ -128,11 +128,10 @@ async function fromLocation(io: CoordinatorIo, pull: Pull, dir: string): Promise
     })
   const { store, name } = await io.openLocation(user, location)
   const context = { code: 'NS_E_INPUT_UNREADABLE', what: `${name} could not be read`, signal } as const
-  const isWanted = pull.files === undefined ? () => true : picomatch([...pull.files], { dot: true })
-  const listed = (await withRemoteRetries(async () => await store.list(signal), context)).filter(it =>
-    isWanted(it.path)
-  )
-  if (listed.length === 0) throw new NightshiftError('NS_E_INPUT_UNREADABLE', `there is no such file at ${name}`)
+  const noSuch = (what: string): Error => new NightshiftError('NS_E_INPUT_UNREADABLE', `${name} has no ${what}`)
+  const all = await withRemoteRetries(async () => await store.list(signal), context)
+  const listed = selectByPatterns(all, pull.files, pattern => noSuch(`file ${pattern}`))
+  if (listed.length === 0) throw noSuch('files')
   const sizes = listed.map(({ size = 0 }) => ({ size }))
   requireAssetLimits(sizes)
   await io.assets.requireSpace(totalSize(sizes))

@@ -6,7 +6,6 @@ import { pipeline } from 'node:stream/promises'
 import { rootCertificates } from 'node:tls'
 import { Type } from '@sinclair/typebox'
 import { Value } from '@sinclair/typebox/value'
-import picomatch from 'picomatch'
 import { type Dispatcher, EnvHttpProxyAgent, fetch, type Response, RetryAgent } from 'undici'
 import { type ErrorCode, errorMessage, NightshiftError } from '../../../model/errors.ts'
 import { totalSize } from '../../../model/files.ts'
@@ -20,6 +19,7 @@ import { ignoreMissing } from '../../../util/fallible.ts'
 import { inParallel } from '../../../util/in-parallel.ts'
 import { skipBytes } from '../../../util/skip-bytes.ts'
 import { MODEL_NAME } from './recipe.ts'
+import { selectByPatterns } from '../../../fs/path-pattern.ts'
 
 interface HubFile {
   readonly url: string
@@ -288,12 +288,12 @@ function selectFiles(
     const hasSafe = all.some(path => path.endsWith('.safetensors'))
     return all.filter(path => !path.startsWith('.') && !(hasSafe && OTHER_WEIGHTS.test(path)))
   }
-  for (const pattern of patterns)
-    if (!all.some(path => picomatch.isMatch(path, pattern)))
-      throw new NightshiftError(code, `the model ${name} has no file ${pattern}`, {
-        remedy: `it has ${all.slice(0, 20).join(', ')}`
-      })
-  return all.filter(path => picomatch.isMatch(path, [...patterns]))
+  const unmatched = (pattern: string): Error =>
+    new NightshiftError(code, `the model ${name} has no file ${pattern}`, {
+      remedy: `it has ${all.slice(0, 20).join(', ')}`
+    })
+  const files = all.map(path => ({ path }))
+  return selectByPatterns(files, patterns, unmatched, { hidden: false }).map(({ path }) => path)
 }
 
 /** Resumes interrupted downloads and uses the proxy from the environment. */
