@@ -1,4 +1,6 @@
 import json
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import pytest
@@ -36,3 +38,21 @@ def test_uses_a_login_that_was_chosen_last(data: Path) -> None:
     (data / "chosen-coordinator").write_text("login")
     with nightshift.connect() as client:
         assert client._http.endpoint.url == LAB
+
+
+@pytest.mark.parametrize(
+    ("status", "code"), [(502, "NS_E_NO_COORDINATOR"), (504, "NS_E_NO_COORDINATOR"), (413, "NS_E_TOO_LARGE")]
+)
+def test_understands_a_proxy(status: int, code: str) -> None:
+    class Proxy(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            self.send_error(status)
+
+    with HTTPServer(("127.0.0.1", 0), Proxy) as proxy:
+        threading.Thread(target=proxy.serve_forever).start()
+        try:
+            with pytest.raises(NightshiftError) as error:
+                nightshift.connect(f"http://127.0.0.1:{proxy.server_port}", key="key").request("GET", "/v1/dev/apps")
+        finally:
+            proxy.shutdown()
+    assert error.value.code == code

@@ -194,7 +194,22 @@ def _refusal(endpoint: Endpoint, request: str, status: int, text: bytes) -> Nigh
         fields = json.loads(text)["error"]
         return NightshiftError(fields["code"], fields["message"], fields.get("remedy", "see docs/codes.md"))
     except ValueError, KeyError, TypeError:
-        return _unreachable(endpoint, "it is stopping") if status == 503 else _unexpected(f"{status} to {request}")
+        return _bare_status(endpoint, request, status)
+
+
+def _bare_status(endpoint: Endpoint, request: str, status: int) -> NightshiftError:
+    """For a response that no route of the coordinator has made."""
+    match status:
+        case 503:
+            return _unreachable(endpoint, "it is stopping")
+        case 502 | 504:
+            return _unreachable(endpoint, f"its proxy reports {status}")
+        case 413:
+            remedy = 'have its operator lift that limit; in nginx, with "client_max_body_size 0"'
+            message = f"a proxy before {endpoint.url} refuses the size of a request"
+            return NightshiftError("NS_E_TOO_LARGE", message, remedy)
+        case _:
+            return _unexpected(f"{status} to {request}")
 
 
 def _unreachable(endpoint: Endpoint, why: object) -> NightshiftError:

@@ -185,6 +185,11 @@ export class ApiClient {
       throw new NightshiftError(code as ErrorCode, text, typeof remedy === 'string' ? { remedy } : {})
     // During shutdown the HTTP server responds 503 before any route runs.
     if (status === 503) throw this.#unreachable('it is stopping')
+    if (status === 502 || status === 504) throw this.#unreachable(`its proxy reports ${status}`)
+    if (status === 413)
+      throw new NightshiftError('NS_E_TOO_LARGE', `a proxy before ${this.url} refuses the size of a request`, {
+        remedy: 'have its operator lift that limit; in nginx, with "client_max_body_size 0"'
+      })
     throw unexpectedResponse(`${status} to ${method} ${path}`)
   }
 

@@ -55,6 +55,8 @@ describe('following a job across coordinator restarts', () => {
     const following = restartingCoordinator(
       broken(event('PARTITIONING')),
       (_request, response) => response.writeHead(503).end('{"statusCode":503,"error":"Service Unavailable"}'),
+      (_request, response) => response.writeHead(502).end('<h1>Bad Gateway</h1>'),
+      (_request, response) => response.writeHead(504).end('<h1>Gateway Time-out</h1>'),
       (_request, response) => response.end(event('RUNNING')),
       (_request, response) => response.end(event('COMPLETED'))
     )
