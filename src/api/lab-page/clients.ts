@@ -19,7 +19,10 @@ export function clientOf(
   if (!isProxy(ip)) return { ip, hasMoreHops: false }
   const hops = String(headers['x-forwarded-for']).split(',')
   while (isProxy(ip)) {
-    const hop = hops.pop()?.trim() ?? ''
+    const entry = hops.pop()?.trim() ?? ''
+    // Azure's gateway appends the port
+    const [, ipv6, ipv4] = /^(?:\[(.+)\]|([\d.]+))(?::\d+)?$/.exec(entry) ?? []
+    const hop = ipv6 ?? ipv4 ?? entry
     if (isIP(hop) === 0 || hop.includes('%')) break
     ip = plainIp(hop)
   }
