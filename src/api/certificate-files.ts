@@ -43,8 +43,11 @@ export class CertificateFiles implements KeyPair {
   }
 
   check(): readonly Finding[] {
-    const endsAt = new Date(new X509Certificate(this.cert).validTo)
-    return checkCertificate(endsAt, Date.now(), this.#whyUnusable ?? `renew ${this.#files.cert}`)
+    return checkCertificate(
+      new X509Certificate(this.cert),
+      Date.now(),
+      this.#whyUnusable ?? `renew ${this.#files.cert}`
+    )
   }
 
   /** Follows the files for the life of the process. */

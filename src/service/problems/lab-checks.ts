@@ -56,12 +56,22 @@ export function checkNewBans(peers: readonly string[]): readonly Finding[] {
   return [warning('WORKER_BANNED', text, '"nightshift node describe PEER" says why, and "node pardon" lifts a ban')]
 }
 
-/** Automatic renewals come a month before the end. */
+/** Automatic renewals come when a third of its life is left, or earlier. */
 const CERTIFICATE_WARNING_MS = 14 * DAY_MS
 
-export function checkCertificate(endsAt: Date, now: number, remedy: string): readonly Finding[] {
+interface Validity {
+  readonly validFromDate: Date
+  readonly validToDate: Date
+}
+
+export function checkCertificate(
+  { validFromDate, validToDate: endsAt }: Validity,
+  now: number,
+  remedy: string
+): readonly Finding[] {
   const leftMs = endsAt.getTime() - now
-  if (leftMs > CERTIFICATE_WARNING_MS) return []
+  const lifetimeMs = endsAt.getTime() - validFromDate.getTime()
+  if (leftMs > Math.min(CERTIFICATE_WARNING_MS, lifetimeMs / 4)) return []
   const text = `the certificate ${leftMs > 0 ? 'expires' : 'has expired'} at ${endsAt.toISOString()}`
   return [(leftMs > 0 ? warning : broken)('CERTIFICATE_ENDS', text, remedy)]
 }
