@@ -123,7 +123,7 @@ export function dataRoutes(server: Routes, service: Service): void {
       .headers({
         'content-type': 'application/octet-stream',
         'content-length': size,
-        'content-disposition': `attachment; filename*=UTF-8''${encodeURIComponent(nameOf(path))}`
+        'content-disposition': `attachment; filename*=UTF-8''${encodeHeaderValue(nameOf(path))}`
       })
       .send(Readable.from(read(), { objectMode: false }))
   })
@@ -241,3 +241,8 @@ function directoryTree(files: readonly RemoteFile[], name: string): DirectoryNod
 
 const nameOf = (path: string): string => path.slice(path.lastIndexOf('/') + 1)
 const parentOf = (path: string): string => path.slice(0, Math.max(0, path.lastIndexOf('/')))
+
+/** RFC 8187 allows fewer characters than a URI does. */
+function encodeHeaderValue(text: string): string {
+  return encodeURIComponent(text).replaceAll(/['()*]/g, sign => `%${sign.charCodeAt(0).toString(16).toUpperCase()}`)
+}
