@@ -40,7 +40,7 @@ async function backup(given: string, command: CommandOptions): Promise<void> {
     { dir, takenAt: snapshot.takenAt, bytes },
     `the backup is in ${dir}: ${formatBytes(bytes)}`,
     "  it holds the coordinator's keys and secrets: keep it private, and on another disk",
-    `  "nightshift restore ${given}" brings it back, here or on another machine`
+    `  "nightshift restore ${quoted(given)}" brings it back, here or on another machine`
   )
 }
 

@@ -15,8 +15,10 @@ if (tooOld !== undefined) {
 
 // the reader may close the pipe early, as in "nightshift job list | head"
 process.stdout.on('error', (error: NodeJS.ErrnoException) => {
-  if (error.code !== 'EPIPE') throw error
-  process.exit()
+  if (error.code === 'EPIPE') process.exit()
+  console.error(`error NS_E_OUTPUT_UNWRITABLE: cannot write to standard output: ${error.message}`)
+  console.error('  what to do: redirect it to a place with free space')
+  process.exit(1)
 })
 
 // Node ignores short writes on a full disk, which would silently truncate the output.

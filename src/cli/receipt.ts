@@ -20,6 +20,7 @@ import { TERMINAL } from './terminal.ts'
 import type { JobRecipe } from '../coordinator/io/job-receipt.ts'
 import { REVISED_SETTINGS } from '../model/job-settings.ts'
 import { changeText, settingText } from '../model/job-history.ts'
+import { quoted } from '../util/shell-line.ts'
 
 const VERIFY_HELP = `
 The exit code is 4 if a check fails. --rerun checks the app and the sampled chunks against the receipt before running
@@ -168,6 +169,6 @@ async function exportLifetime(command: CommandOptions & { readonly out: string }
   printResult(
     command.output,
     { out },
-    `the receipts are in ${out}; check them anywhere with: nightshift receipt verify ${out}`
+    `the receipts are in ${out}; check them anywhere with: nightshift receipt verify ${quoted(out)}`
   )
 }

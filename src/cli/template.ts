@@ -38,7 +38,7 @@ async function create(id: string, { app, output, out }: OutCommand & { readonly 
     app === undefined
       ? `${file} is a blank template: fill in "app", and the engines that you need`
       : `${file} is a template: it cuts the input by lines and joins the results; change it as you need`,
-    `  nightshift template push ${file}`
+    `  nightshift template push ${quoted(file)}`
   )
 }
 
@@ -61,7 +61,7 @@ async function pull(id: string, { data, output, out }: OutCommand): Promise<void
   printResult(
     output,
     { id, file },
-    `${id} is in ${file}; "nightshift template push ${file}" stores it when you changed it`
+    `${id} is in ${file}; "nightshift template push ${quoted(file)}" stores it when you changed it`
   )
 }
 

@@ -6,6 +6,7 @@ import { NightshiftError } from '../model/errors.ts'
 import type { Reachability } from '../model/machine.ts'
 import { localNodeDirs } from '../sdk/client/connect.ts'
 import type { Finding } from '../model/findings.ts'
+import { quoted } from '../util/shell-line.ts'
 
 export type CoordinatorStatus = ReturnType<CoordinatorAccess['status']> & {
   readonly role?: undefined
@@ -24,7 +25,9 @@ export async function readNodes(dataDir: string | undefined): Promise<NodeStatus
     })
   if (endpoints.length === 0)
     throw new NightshiftError('NS_E_NO_COORDINATOR', `no node runs on ${dataDir}`, {
-      remedy: `start it with "nightshift worker --data ${dataDir}", or "nightshift coordinator" if that is what it is`
+      remedy:
+        `start it with "nightshift worker --data ${quoted(dataDir)}", ` +
+        'or "nightshift coordinator" if that is what it is'
     })
   return await Promise.all(
     endpoints.map(async endpoint => {

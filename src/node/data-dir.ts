@@ -11,6 +11,7 @@ import { checkOwnDirectory, checkStateDirectory, ensurePrivateDirectory } from '
 import type { Logger } from '../util/logger.ts'
 import { migrateStore, requireKnownFormat } from './data-format.ts'
 import { checkStatePath } from '../fs/ownership.ts'
+import { quoted } from '../util/shell-line.ts'
 
 export function storeDirs(dataDir: string): { readonly dir: string; readonly mirrorDir: string } {
   return { dir: join(dataDir, 'state'), mirrorDir: join(dataDir, 'mirror') }
@@ -169,7 +170,7 @@ export function invalidLedgerError(error: unknown, dataDir: string): unknown {
   if (!(error instanceof NightshiftError) || error.code !== 'NS_E_DATA_CORRUPT') return error
   return new NightshiftError('NS_E_DATA_CORRUPT', error.message, {
     remedy:
-      `"nightshift ledger verify --data ${dataDir}" shows what is intact. ` +
+      `"nightshift ledger verify --data ${quoted(dataDir)}" shows what is intact. ` +
       'A repair would not help, because the mirror has the same ledger: keep this directory, ' +
       'restore a backup and start with --adopt-receipts, which books what workers hold receipts for',
     cause: error

@@ -11,6 +11,7 @@ import { Mirror, type SnapshotSigner } from './mirror.ts'
 import { finishRepair, removeUnfinished } from './repair.ts'
 import { checkedValue, corrupt, storedEntries, verifiedHead, writeStamped } from './stamps.ts'
 import { RootedDir } from '../fs/rooted-dir.ts'
+import { quoted } from '../util/shell-line.ts'
 
 /** Bytes mirrored between snapshots. */
 const SNAPSHOT_BYTES = 64 * 1024 * 1024
@@ -80,7 +81,8 @@ function withRepairRemedy(error: unknown, dir: string): unknown {
   return new NightshiftError('NS_E_DATA_CORRUPT', error.message, {
     remedy:
       'nothing was changed; ' +
-      `see "nightshift ledger verify --data ${dataDir}", then "nightshift ledger repair --data ${dataDir}"`,
+      `see "nightshift ledger verify --data ${quoted(dataDir)}", ` +
+      `then "nightshift ledger repair --data ${quoted(dataDir)}"`,
     cause: error
   })
 }

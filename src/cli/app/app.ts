@@ -34,6 +34,7 @@ import { requireApproval } from '../../sdk/approval/approve.ts'
 import { blockCapabilities } from '../../sdk/approval/capabilities.ts'
 import type { PushOptions } from '../../sdk/push-block.ts'
 import { describeChecker } from '../../model/checker-config.ts'
+import { quoted } from '../../util/shell-line.ts'
 
 /** `app` commands work on apps, `engine` commands on partitioners and assemblers. */
 type Noun = 'app' | 'engine'
@@ -160,7 +161,7 @@ async function createBlock(noun: Noun, dir: string, command: NewCommand): Promis
     { name, dir, files },
     `made ${dir}:`,
     ...files.map(file => `  ${file}`),
-    kind === 'app' && `next: nightshift app test ${dir} --input FILE`
+    kind === 'app' && `next: nightshift app test ${quoted(dir)} --input FILE`
   )
 }
 
@@ -189,7 +190,7 @@ async function createLike(name: string, dir: string, command: NewCommand): Promi
     dropped.length > 0 &&
       `left off, as they describe the example's script: ${dropped.join(', ')}; ` +
         'set them in manifest.json if they hold for yours (docs/apps.md)',
-    `next: nightshift job run --app ${dir} --input FILES --out result --local-cluster 2`
+    `next: nightshift job run --app ${quoted(dir)} --input FILES --out result --local-cluster 2`
   )
 }
 

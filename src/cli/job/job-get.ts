@@ -11,6 +11,7 @@ import { requireUnchanged, saveFiles } from '../../sdk/results/result-directory.
 import { chunkOwner, subdirectory, saveLogs, saveInput, defaultChunkDir, saveJob } from '../../sdk/results/job-files.ts'
 import { rangesText } from '../../model/partial-result.ts'
 import { tuneHeapGrowth } from '../../util/v8-flags.ts'
+import { quoted } from '../../util/shell-line.ts'
 
 interface GetCommand extends OutCommand {
   readonly chunk?: number
@@ -62,7 +63,8 @@ async function getOutput(client: Nightshift, id: string, command: GetCommand): P
     command.output,
     { id: job.id, state: job.state, out, files, receipt },
     `${counted(files.length, 'file')} in ${outputs}, logs in ${logDir}`,
-    `receipt in ${receipt}; check it anywhere with: nightshift receipt verify ${receipt} --outputs ${outputs}`
+    `receipt in ${receipt}; check it anywhere with: ` +
+      `nightshift receipt verify ${quoted(receipt)} --outputs ${quoted(outputs)}`
   )
   if (job.removedAt !== undefined && command.output !== 'json')
     say(`the coordinator keeps them until ${formatTime(job.removedAt)}`)

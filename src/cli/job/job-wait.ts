@@ -125,7 +125,7 @@ async function deliver(waiting: AwaitedJob): Promise<number> {
   else {
     print(`done: ${counted(files.length, 'file')} in ${out}, ${costText(job)}`)
     if (receipt === undefined) printNextCommands(job)
-    else say(`  its receipt: nightshift receipt verify ${receipt} --outputs ${out}`)
+    else say(`  its receipt: nightshift receipt verify ${quoted(receipt)} --outputs ${quoted(out)}`)
   }
   return EXIT.done
 }

@@ -2,6 +2,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { counted } from '../../model/labels.ts'
 import { EXIT, type Format, printResult, say } from '../output.ts'
 import { checkJournalFile, checkNodeData, type LedgerFindings, type ReceiptFindings } from '../../node/ledger-check.ts'
+import { quoted } from '../../util/shell-line.ts'
 
 /** Verifies an exported journal. Exits with 4 if it is invalid. */
 export async function verifyFile(file: string, checkpoint: string | undefined, format: Format): Promise<number> {
@@ -51,7 +52,7 @@ export async function verifyDirectory(dir: string, format: Format): Promise<numb
         '  what to do: if another process runs with a newer ledger, keep that one; ' +
           'if not: nightshift ledger adopt-receipts'
       )
-    if (isRepairable) say(`  what to do: nightshift ledger repair --data ${dir}`)
+    if (isRepairable) say(`  what to do: nightshift ledger repair --data ${quoted(dir)}`)
     else if (mirror.damages.length > 0) say('  what to do: start the node; it makes a new mirror from its database')
   }
   return ok ? EXIT.done : EXIT.verification

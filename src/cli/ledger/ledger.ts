@@ -13,6 +13,7 @@ import { type CommandOptions, EXIT, type OutCommand, printResult, saveOrPrint, s
 import { verifyFile, verifyDirectory } from './ledger-verify.ts'
 import { confirmed } from '../prompt.ts'
 import { repairNodeData } from '../../node/ledger-repair.ts'
+import { quoted } from '../../util/shell-line.ts'
 
 export function define(ledger: Command, run: Run): void {
   const command = coordinatorCommands(ledger)
@@ -67,7 +68,7 @@ async function checkpoint(command: OutCommand): Promise<void> {
     `checkpoint at entry ${taken.seq}: balances ${signedBalances(taken)}`,
     out !== undefined &&
       `  it is in ${out}, with the balances it vouches for; ` +
-        `check what comes after it with: nightshift ledger verify FILE --checkpoint ${out}`
+        `check what comes after it with: nightshift ledger verify FILE --checkpoint ${quoted(out)}`
   )
 }
 
@@ -82,7 +83,7 @@ async function exportJournal(
     printResult(
       command.output,
       { out },
-      `the journal is in ${out}; check it anywhere with: nightshift ledger verify ${out}`
+      `the journal is in ${out}; check it anywhere with: nightshift ledger verify ${quoted(out)}`
     )
 }
 

@@ -34,6 +34,7 @@ import {
   type DialResult
 } from '../../service/problems/checks.ts'
 import { isOfLab } from '../../service/problems/lab-checks.ts'
+import { quoted } from '../../util/shell-line.ts'
 
 /** Findings about the machine, or about the node of one data directory. */
 export interface DoctorReport {
@@ -107,7 +108,7 @@ function startAdvice(dataDir: string, hasJoined: boolean): string {
   if (isDefault && !existsSync(join(dataDir, 'identity.key')))
     return 'run "nightshift up" on your first machine, and "nightshift join CODE" on the others'
   return (
-    `start it with "nightshift worker --data ${dataDir}", ` +
+    `start it with "nightshift worker --data ${quoted(dataDir)}", ` +
     'or "nightshift coordinator" if that is what it is, or as a service with "nightshift service install"'
   )
 }

@@ -8,6 +8,7 @@ import { ApiClient } from './api-client.ts'
 import { clusterCoordinatorDir, readChoice, startCommandOf } from './chosen-coordinator.ts'
 import type { Frontend } from '../frontend.ts'
 import { ignoreCodes } from '../../util/fallible.ts'
+import { quoted } from '../../util/shell-line.ts'
 
 /** Data directories of local coordinators in lookup order: the local cluster's, then the default. */
 export function localCoordinatorDirs(): readonly string[] {
@@ -108,7 +109,9 @@ export async function connectWorker(dataDir = dataDirectory('worker')): Promise<
   const endpoint = await readEndpoint(dataDir)
   if (endpoint !== undefined) return new ApiClient(endpoint, 'worker')
   throw new NightshiftError('NS_E_NO_WORKER', `no worker runs on ${dataDir}`, {
-    remedy: `start it with "nightshift worker --data ${dataDir}", or pass a running worker's directory with --data`
+    remedy:
+      `start it with "nightshift worker --data ${quoted(dataDir)}", ` +
+      "or pass a running worker's directory with --data"
   })
 }
 

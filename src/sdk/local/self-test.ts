@@ -8,6 +8,7 @@ import { notDeterministic, runRepeatedly } from './determinism.ts'
 import { openBlockSandbox } from './block-sandbox.ts'
 import type { Frontend } from '../frontend.ts'
 import { exampleInput } from './test-input.ts'
+import { quoted } from '../../util/shell-line.ts'
 
 const SELF_TEST_RUNS = 3
 
@@ -48,7 +49,7 @@ export async function testExample(frontend: Frontend, dir: BlockDirectory, clien
     if (failure !== undefined && failure.failureClass !== 'app') notTested(failure.message)
     else if (failure !== undefined)
       throw new NightshiftError('NS_E_APP_FAILED', `the example of ${name} fails: ${failure.message}`, {
-        remedy: `nightshift app test ${dir.dir} shows what it prints; --no-self-test pushes it anyway`
+        remedy: `nightshift app test ${quoted(dir.dir)} shows what it prints; --no-self-test pushes it anyway`
       })
     else if (problems.length > 0) throw notDeterministic(manifest, problems, SELF_TEST_RUNS)
   } catch (error) {
