@@ -1,4 +1,4 @@
-"""Converts a BERT NER model to 8-bit model/model.onnx without PyTorch. Runs at image build time."""
+"""Converts a BERT NER model to 8-bit /models/model.onnx without PyTorch. Runs at image build time."""
 import glob
 import json
 import os
@@ -77,3 +77,5 @@ quantize_dynamic(model, "model/model.onnx", reduce_range=True)
 for name in ("config.json", "vocab.txt"):
     shutil.copy(f"{source}/{name}", "model")
 shutil.rmtree("models")
+# what stays in /models becomes an asset
+os.rename("model", "models")

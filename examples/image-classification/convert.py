@@ -1,4 +1,4 @@
-"""Converts a Hugging Face ResNet to model/model.onnx and model/labels.txt without PyTorch. Runs at image build time."""
+"""Converts a Hugging Face ResNet to /models/model.onnx and labels.txt without PyTorch. Runs at image build time."""
 import glob
 import json
 import os
@@ -67,3 +67,5 @@ onnx.save(model, "model/model.onnx")
 with open("model/labels.txt", "w", encoding="utf-8") as file:
     file.writelines(f"{config['id2label'][str(number)].split(',')[0]}\n" for number in range(len(config["id2label"])))
 shutil.rmtree("models")
+# what stays in /models becomes an asset
+os.rename("model", "models")

@@ -68,3 +68,5 @@ writer.write_kv_data_to_file()
 writer.write_tensors_to_file()
 writer.close()
 shutil.rmtree("models")
+# what stays in /models becomes an asset
+os.rename("model", "models")

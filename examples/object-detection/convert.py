@@ -1,4 +1,4 @@
-"""Converts Hugging Face's DETR to model/model.onnx and model/labels.txt without PyTorch. Runs at image build time."""
+"""Converts Hugging Face's DETR to /models/model.onnx and labels.txt without PyTorch. Runs at image build time."""
 import glob
 import json
 import os
@@ -130,3 +130,5 @@ onnx.save(model, "model/model.onnx")
 with open("model/labels.txt", "w", encoding="utf-8") as file:
     file.writelines(f"{label}\n" for label in labels)
 shutil.rmtree("models")
+# what stays in /models becomes an asset
+os.rename("model", "models")

@@ -71,3 +71,5 @@ spec.save("model")
 for name in ("tokenizer.json", "preprocessor_config.json"):
     shutil.copy(f"{source}/{name}", "model")
 shutil.rmtree("models")
+# what stays in /models becomes an asset
+os.rename("model", "models")

@@ -1,12 +1,15 @@
-import { chmod, cp, mkdir, writeFile } from 'node:fs/promises'
+import { mkdir, readdir, stat, writeFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
-import { exec, mainOf, ROOT } from '../upgrade/releases.ts'
+import { exec, ROOT } from '../upgrade/releases.ts'
 import { archiveOf, busyboxLayer, makeImage } from '../containers/support/image.ts'
 import { until } from './command.ts'
 import { APP_DIR } from '../../src/runtime/task-layout.ts'
 import type { CoordinatorAccount } from '../../src/worker/reports.ts'
 import type { JobView } from '../../src/model/job-view.ts'
 import type { MachineView } from '../../src/coordinator/reports/views.ts'
+import { ImageBuilder } from '../../src/runtime/images/recipes/image-builder.ts'
+import { type Recipe, readRecipe } from '../../src/runtime/images/recipes/recipe.ts'
+import { cacheDirectory } from '../../src/util/paths.ts'
 import { UserMachines } from './user-machines.ts'
 
 /** The variables cover numpy and libm on a machine where older-cpu.c has no effect. */
@@ -38,6 +41,22 @@ function bubblewrapWrapper(dir: string, kind: CpuKind): string {
     done
     for file in ${dir}/forged/*; do args+=(--ro-bind "$file" "${APP_DIR}/\${file##*/}"); done
     exec /usr/bin/bwrap "\${args[@]}" ${env.map(([name, value]) => `--setenv ${name} ${value}`).join(' ')} "$@"`
+}
+
+/** Returns the entries of the build cache that the recipe needs. A build renews their times. */
+async function buildRecipe(dir: string): Promise<readonly string[]> {
+  const [cacheDir, recipe] = [cacheDirectory(), (await readRecipe(dir)) as Recipe]
+  const builder = new ImageBuilder({ cacheDir, signal: new AbortController().signal, report: () => undefined })
+  await builder.build(recipe)
+  const since = Date.now() - 1
+  await builder.build(recipe)
+  const names = (await readdir(join(cacheDir, 'images'))).filter(name => /^model-\w+$|\.json$/.test(name))
+  const entries = await Array.fromAsync(names, async name => {
+    const path = join(cacheDir, 'images', name)
+    if ((await stat(path)).mtimeMs < since) return []
+    return name.endsWith('.json') ? [path, path.replace(/json$/, 'tar.gz')] : [path]
+  })
+  return entries.flat()
 }
 
 /** A lab's coordinator and volunteers with different CPUs, each on a host of its own. Nobody is root. */
@@ -118,18 +137,17 @@ export class VolunteerPool {
     )
   }
 
-  /** Copies an app of this repository to the lab. Its image is built here, since the lab reaches no registry. */
+  /** Copies an app of this repository to the lab. Its recipe is built here first, since the lab reaches no registry. */
   async install(path: string): Promise<void> {
     const [dir, name] = [join(ROOT, path), basename(path)]
-    const archive = this.machines.path(`${name}.tar`)
-    const env = { ...process.env, NIGHTSHIFT_TRUSTED_FOLDERS: dir }
-    await exec(process.execPath, [mainOf(ROOT), 'image', 'build', dir, '--out', archive], { env })
-    await chmod(archive, 0o644)
-    await cp(dir, this.machines.path('given', name), { recursive: true })
-    await this.machines.output(`cp -r given/${name} .
-      rm -f ${name}/{image.json,requirements.txt}
-      nightshift image import ${name}.tar --name localhost/${name}:1
-      rm -f ${name}.tar`)
+    const built = await buildRecipe(dir)
+    await mkdir(this.machines.path('cache/images'), { recursive: true })
+    await exec('cp', ['-r', ...built, this.machines.path('cache/images')])
+    await exec('cp', ['-r', dir, this.machines.path()])
+    await exec('chown', ['-R', `--reference=${this.machines.path()}`, 'cache', name], { cwd: this.machines.path() })
+    await this.machines.output(`NIGHTSHIFT_CACHE=$PWD/cache NIGHTSHIFT_TRUSTED_FOLDERS=$PWD/${name} \
+      nightshift image build ${name}
+      rm -rf cache ${name}/{image.json,requirements.txt}`)
   }
 
   /** Gives the lab the image `localhost/box:1`, which has only BusyBox. */

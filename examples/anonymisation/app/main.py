@@ -28,7 +28,7 @@ def token(kind):
 words = SpacyNlpEngine()
 words.nlp = {"en": spacy.blank("en")}  # splits texts into words; names are found by a model of their own
 analyzer = AnalyzerEngine(nlp_engine=words, supported_languages=["en"])
-analyzer.registry.add_recognizer(NameRecognizer("/model"))
+analyzer.registry.add_recognizer(NameRecognizer("/models"))
 anonymizer = AnonymizerEngine()
 operators = {kind: OperatorConfig("custom", {"lambda": token(kind)}) for kind in KINDS}
 

@@ -22,18 +22,18 @@ def open_model() -> onnxruntime.InferenceSession:
     options = onnxruntime.SessionOptions()
     options.intra_op_num_threads = 1
     if "CUDA_VISIBLE_DEVICES" not in os.environ:
-        return onnxruntime.InferenceSession("/model/model.onnx", options, providers=["CPUExecutionProvider"])
+        return onnxruntime.InferenceSession("/models/model.onnx", options, providers=["CPUExecutionProvider"])
     onnxruntime.preload_dlls()
     # Only newer cards have TF32, whose scores would differ from those of the others in the printed digits.
     cuda = "CUDAExecutionProvider", {"use_tf32": 0}
-    opened = onnxruntime.InferenceSession("/model/model.onnx", options, providers=[cuda])
+    opened = onnxruntime.InferenceSession("/models/model.onnx", options, providers=[cuda])
     if cuda[0] not in opened.get_providers():
         raise RuntimeError("CUDA has not started; it needs NVIDIA's driver 580 or newer")
     return opened
 
 
 session = open_model()
-with open("/model/labels.txt", encoding="utf-8") as file:
+with open("/models/labels.txt", encoding="utf-8") as file:
     labels = file.read().splitlines()
 
 

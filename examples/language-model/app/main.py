@@ -15,7 +15,7 @@ EXAMPLES = [
 PROMPT = "".join(f"Review: {text}\nSentiment: {label}\n\n" for text, label in EXAMPLES)
 
 params = llama.CommonParams()
-params.model.path = "/model/model.gguf"
+params.model.path = "/models/model.gguf"
 params.n_ctx, params.cpuparams.n_threads, params.n_parallel = 1024, 1, 1
 server = llama.Server(params)
 

@@ -47,8 +47,8 @@ def objects_in(image):
 
 options = onnxruntime.SessionOptions()
 options.intra_op_num_threads = 1
-session = onnxruntime.InferenceSession("/model/model.onnx", options, providers=["CPUExecutionProvider"])
-with open("/model/labels.txt", encoding="utf-8") as file:
+session = onnxruntime.InferenceSession("/models/model.onnx", options, providers=["CPUExecutionProvider"])
+with open("/models/labels.txt", encoding="utf-8") as file:
     labels = file.read().splitlines()
 font = ImageFont.load_default(24)
 

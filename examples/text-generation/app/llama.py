@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 from xllamacpp import xllamacpp
 
-MODEL_FILE = "/model/model.gguf"
+MODEL_FILE = "/models/model.gguf"
 CONTEXT_TOKENS = 512
 # the place of flash_attn_type in llama_context_params, in the version that requirements.txt pins
 FLASH_ATTENTION_WORD = 13

@@ -14,7 +14,7 @@ from nightshift_warm import serve
 RATE, MAX_SECONDS = 16_000, 300
 language = json.loads(os.environ["APP_PARAMS"]).get("language")
 results = pathlib.Path(os.environ["TASK_RESULTS_DIR"])
-model = WhisperModel("/model", device="cpu", compute_type="int8", cpu_threads=1)
+model = WhisperModel("/models", device="cpu", compute_type="int8", cpu_threads=1)
 
 
 def pieces(audio):
