@@ -24,17 +24,19 @@ const [first, ...rest] = process.argv.slice(2)
 if (first === undefined || first === 'native') await (await import('./native/main.ts')).benchNative(rest)
 if (first === undefined || first === 'map') await (await import('./map.ts')).benchMap(rest)
 if (first === undefined || first === 'reuse') await (await import('./reuse.ts')).benchReuse(rest)
-if (first === undefined || first === 'warm') await (await import('./warm.ts')).benchWarm()
 if (first === undefined || first === 'python') await (await import('./python.ts')).benchPython(rest)
 if (first === undefined || first === 'view') await (await import('./view.ts')).benchView(rest)
 if (first === undefined || first === 'transfer') await (await import('./transfer/main.ts')).benchTransfer(rest)
+if (first === 'inference') await (await import('./inference/main.ts')).benchInference(rest)
 if (first === 'volunteers') await (await import('./volunteers.ts')).benchVolunteers(rest)
 if (first === 'open') await (await import('./open-jobs.ts')).benchOpenJobs(rest)
 if (first === 'buckets') await (await import('./buckets.ts')).benchBuckets(rest)
 if (first === 'browser') await (await import('./browser.ts')).benchBrowser(rest)
 if (first === 'half-year') await (await import('./half-year/main.ts')).benchHalfYear(rest)
 if (first === 'churn') await (await import('./churn.ts')).benchChurn(rest)
-if (!['buckets', 'churn', 'half-year', 'native', 'map', 'python', 'transfer', 'view'].includes(first ?? '')) {
+if (
+  !['buckets', 'churn', 'half-year', 'inference', 'native', 'map', 'python', 'transfer', 'view'].includes(first ?? '')
+) {
   for (const [name, bench] of Object.entries(BENCHES)) {
     if (first === undefined || first === name || rest.includes(name)) printMeasurements(await bench())
   }

@@ -6,6 +6,7 @@ import { until } from '../../support/command.ts'
 import { UserMachines } from '../../support/user-machines.ts'
 
 export const CACHE = 'node_modules/.cache/nightshift'
+const PROGRAMS = ['openssh', 'rsync']
 const TICKS_PER_S = 100
 const ENDS = [
   ['laptop', 'desktop'],
@@ -97,7 +98,7 @@ export class Testbed {
     const { machines } = this
     const [prefix, dir] = [join(realpathSync(CACHE), 'openssh'), machines.path('../ssh')]
     if (!existsSync(prefix))
-      execFileSync('micromamba', ['create', '--yes', '--prefix', prefix, '--channel', 'conda-forge', 'openssh'])
+      execFileSync('micromamba', ['create', '--yes', '--prefix', prefix, '--channel', 'conda-forge', ...PROGRAMS])
     execFileSync('cp', ['-a', prefix, dir])
     execFileSync('chown', [`--reference=${machines.path()}`, dir])
     const address = machines.ipOf('desktop')
