@@ -32,6 +32,7 @@ export const SECTIONS = {
       'docs/apps.md': 'Writing an app',
       'docs/bring-your-own.md': 'Your script or Dockerfile',
       'docs/comparing.md': 'Comparing results',
+      'docs/models.md': 'Models and other assets',
       'docs/warm-apps.md': 'Warm apps',
       'docs/bytenite.md': 'Coming from ByteNite'
     },

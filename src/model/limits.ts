@@ -72,7 +72,7 @@ export const LIMITS = {
   unnamedAssetIdleMs: 86_400_000,
   /** Idle time of a layer, or of the models that a script has made | build cache | Deleted */
   buildCacheIdleMs: 30 * 86_400_000,
-  /** Idle time of an asset or an image | worker | Deleted */
+  /** Idle time of an asset | worker | Deleted */
   workerAssetIdleMs: 7 * 86_400_000,
   /** Task specification | task | `NS_E_TOO_LARGE` */
   specBytes: 4 * 1024 * 1024,
