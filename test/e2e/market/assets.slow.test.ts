@@ -43,6 +43,8 @@ describe.runIf(process.getuid?.() === 0 && BUSYBOX !== undefined)('assets on a v
     await work()
     return ((await machines.internet.received(on)) - before) / MIB
   }
+  const untilReceived = async (mib: number, before: number): Promise<void> =>
+    await until(async () => (await machines.internet.received(on)) - before >= mib * MIB, 120_000)
   const fetched = async (id: string, mib: number): Promise<JobView> => {
     let job: JobView | undefined
     await until(async () => {
@@ -105,19 +107,21 @@ describe.runIf(process.getuid?.() === 0 && BUSYBOX !== undefined)('assets on a v
 
   it('shows a download, and resumes it after a kill of each side', async () => {
     await makeModel('second')
-    await setRule('downloadMbit 64')
+    await setRule('downloadMbit 24')
+    const before = await machines.internet.received(on)
     let id = ''
     const mib = await receivedDuring(async () => {
       id = await submit('--asset model=./second --share-assets')
-      const job = await fetched(id, 12)
+      const job = await fetched(id, 4)
       expect(job.downloads).toMatchObject([{ name: on, what: 'the asset second' }])
       expect(job.etaMs).toBeUndefined()
       expect(await machines.output(`nightshift job explain ${id}`)).toMatch(
         /host1 .* is fetching the asset second: \d+ of/
       )
       expect(await machines.output('nightshift status', { on })).toContain(`${id} waits: fetching the asset second`)
+      await untilReceived(40, before)
       await restartVolunteer()
-      await fetched(id, 40)
+      await untilReceived(60, before)
       await machines.kill('coordinator')
       await startLab()
       await setRule('downloadMbit null')
@@ -186,7 +190,7 @@ describe.runIf(process.getuid?.() === 0 && BUSYBOX !== undefined)('assets on a v
     await machines.output(
       'nightshift image import big.tar --name localhost/big:1; sed -i s/box:1/big:1/ big/manifest.json'
     )
-    await setRule('downloadMbit 64')
+    await setRule('downloadMbit 32')
     const largeFiles = async (): Promise<string> =>
       await machines.output("find . -path '*/assets/*' -size +90M", { on })
     const before = await largeFiles()

@@ -56,7 +56,7 @@ describe.runIf(hasNetworks)('on volunteers without root, beside a forger', { tim
     await machines.output(`${makeInput}; sed -i 's/^serve(/print("set up", flush=True)\\n&/' ${app}/app/main.py`)
     const options = `--input input --param partitioner.${count}=1`
     const start = async (): Promise<string> => {
-      await onEach('nightshift config set downloadMbit 80')
+      await onEach('nightshift config set downloadMbit 48')
       let id = ''
       await until(async () => (id = (await pool.json<{ jobs: JobView[] }>('job list')).jobs[0]?.id ?? '') !== '')
       return id
@@ -66,7 +66,7 @@ describe.runIf(hasNetworks)('on volunteers without root, beside a forger', { tim
       await untilFetched(id, 0.1)
       await machines.kill('worker')
       await onEach('PATH=$HOME/cpu:$PATH nightshift lend')
-      await untilFetched(id, 0.4)
+      await untilFetched(id, 0.1)
       await machines.kill('coordinator')
       await onEach('nightshift config set downloadMbit null')
       machines.start('exec nightshift coordinator >>coordinator.log 2>&1')
