@@ -40,6 +40,8 @@ export interface LargeFiles {
     listing: BlobRef,
     request: LargeFileRequest & { readonly size: number; readonly origin: RangeReader | undefined }
   ) => Promise<AsyncIterable<Uint8Array>>
+  /** Retries as for a piece, so that a restart of the coordinator does not count against an image. */
+  patiently: <T>(fetch: () => Promise<T>, signal: AbortSignal) => Promise<T>
   /** Call once an image is unpacked. Until then its layers stay, also through a restart. */
   dropLayers: (coordinator: string, listings: readonly BlobRef[]) => void
 }

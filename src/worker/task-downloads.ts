@@ -70,7 +70,10 @@ export class TaskDownloads {
         const before = part === image.config ? 0 : image.config.size + totalSize(earlier)
         onBytes(before)
         const request = { task, size, origin, signal, onBytes: (bytes: number) => onBytes(before + bytes) }
-        const data = await (listing && this.#files ? this.#files.layer(listing, request) : whole(part, signal))
+        const fetchWhole = async (): Promise<AsyncIterable<Uint8Array>> => await whole(part, signal)
+        const files = this.#files
+        if (files === undefined) return await fetchWhole()
+        const data = await (listing ? files.layer(listing, request) : files.patiently(fetchWhole, signal))
         onBytes(before + size)
         return data
       })

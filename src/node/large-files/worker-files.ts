@@ -11,7 +11,7 @@ import { rangeSource } from '../../network/blob-server.ts'
 import { countingSink, type PeerContent } from '../../network/peer-content/peer-content.ts'
 import type { PinnedCopy } from '../../network/peer-content/uploads.ts'
 import type { Transport } from '../../protocol/transport.ts'
-import { downloadTree, fetchListing, type PieceSources } from '../../storage/pieces/download.ts'
+import { downloadTree, fetchListing, type PieceSources, withFetchRetries } from '../../storage/pieces/download.ts'
 import { distinctBytes, parseListing } from '../../storage/pieces/listing.ts'
 import { TREE_STORES_DIR, type TreeStore } from '../../storage/pieces/tree-store.ts'
 import type { Tree } from '../../storage/pieces/tree.ts'
@@ -95,6 +95,10 @@ export class WorkerFiles implements LargeFiles {
         release()
       }
     })()
+  }
+
+  async patiently<T>(fetch: () => Promise<T>, signal: AbortSignal): Promise<T> {
+    return await withFetchRetries(fetch, signal, PATIENCE_MS)
   }
 
   dropLayers(coordinator: string, listings: readonly BlobRef[]): void {

@@ -40,7 +40,8 @@ const ORIGIN_STALL_MS = 15_000
 export async function fetchListing(ref: BlobRef, sources: PieceSources, signal: AbortSignal): Promise<Uint8Array> {
   const text = Buffer.alloc(ref.size)
   const verify = async (): Promise<void> => checkHash(hash('sha256', text), { expect: ref.sha256 })
-  await fetchWithRetries(ref, sinkInto(text, ref, verify), sources, signal)
+  const sink = sinkInto(text, ref, verify)
+  await withFetchRetries(async () => await sources.fetch(ref, sink, signal), signal, sources.patienceMs)
   return text
 }
 
@@ -71,7 +72,7 @@ export async function downloadTree(
     if (!tree.lacks(ref.sha256)) return
     await withPieceBuffer(ref.size, async buffer => {
       const sink = sinkInto(buffer, ref, async () => await tree.put(ref.sha256, buffer))
-      await fetchWithRetries(ref, sink, sources, stop)
+      await withFetchRetries(async () => await sources.fetch(ref, sink, stop), stop, sources.patienceMs)
     })
     sources.onProgress?.()
   })
@@ -94,17 +95,13 @@ function sinkInto(buffer: Buffer, ref: BlobRef, keep: () => Promise<void>): Piec
   }
 }
 
-async function fetchWithRetries(
-  ref: BlobRef,
-  sink: PieceSink,
-  { fetch, patienceMs = 0 }: PieceSources,
-  signal: AbortSignal
-): Promise<void> {
+/** Fetches again after damage, and while the source is away for up to `patienceMs`. */
+export async function withFetchRetries<T>(fetch: () => Promise<T>, signal: AbortSignal, patienceMs = 0): Promise<T> {
   const startedAt = performance.now()
   let damaged = 0
   for (let failures = 1; ; failures++) {
     try {
-      return await fetch(ref, sink, signal)
+      return await fetch()
     } catch (error) {
       signal.throwIfAborted()
       const { code } = asNightshiftError(error)
