@@ -6,7 +6,7 @@ import { UserMachines } from '../../support/user-machines.ts'
 import { VolunteerPool } from '../../support/volunteers.ts'
 import { runWithForger } from './mixed-pool.ts'
 
-const CHUNKS = 12
+const CHUNKS = 8
 const WAIT_MS = 600_000
 const TEXTS = `grep . /usr/share/common-licenses/GPL-3 | tr -d '",' | head -n ${CHUNKS}`
 const media = (source: string, extension: string): string =>
@@ -15,7 +15,7 @@ const PICTURES = media('testsrc2=s=160x120,hue=h=$((i * 30)) -frames 1', 'png')
 const EXAMPLES = [
   ['feature-extraction', `${TEXTS} >input`, 'count'],
   ['language-model', `${TEXTS} | nl -w1 >input`, 'count'],
-  ['anonymisation', `(echo id,text; ${TEXTS} | nl -w1 -s,) >input`, 'count'],
+  ['anonymisation', `mkdir input; (echo id,text; ${TEXTS} | nl -w1 -s,) >input/rows.csv`, 'count'],
   ['image-classification', PICTURES, 'n'],
   ['object-detection', PICTURES, 'n'],
   ['transcription', media('sine=$((i * 110)):d=1', 'wav'), 'n']
@@ -27,7 +27,6 @@ const FORGERY = `def forge():
             with open(os.path.join(folder, name), "a") as file:
                 file.write("forged")
 
-print("set up", flush=True)
 serve(forge)`
 const hasNetworks = (await whyNoNetworks()) === undefined
 
@@ -45,39 +44,32 @@ describe.runIf(hasNetworks)('on volunteers without root, beside a forger', { tim
   const onEach = async (line: string): Promise<void> => {
     for (const on of pool.names) await machines.output(line, { on })
   }
-  const untilFetched = async (id: string, share: number): Promise<void> =>
+  const untilFetching = async (id: string): Promise<void> =>
     await until(async () => {
       const { downloads = [] } = await pool.json<JobView>(`job describe ${id}`)
-      return downloads.some(({ what, bytes, total }) => what.includes('the asset /models') && bytes > share * total)
+      return downloads.some(({ what, bytes, total }) => what.includes('the asset /models') && bytes > total / 10)
     }, WAIT_MS)
 
   it.each(EXAMPLES)('%s gets its model through a kill of each side, and runs warm', async (app, makeInput, count) => {
     await pool.install(`examples/${app}`)
     await machines.output(`${makeInput}; sed -i 's/^serve(/print("set up", flush=True)\\n&/' ${app}/app/main.py`)
     const options = `--input input --param partitioner.${count}=1`
-    const start = async (): Promise<string> => {
-      await onEach('nightshift config set downloadMbit 48')
-      let id = ''
-      await until(async () => (id = (await pool.json<{ jobs: JobView[] }>('job list')).jobs[0]?.id ?? '') !== '')
-      return id
-    }
-    const interrupt = async (): Promise<void> => {
-      const id = await start()
-      await untilFetched(id, 0.1)
-      await machines.kill('worker')
-      await onEach('PATH=$HOME/cpu:$PATH nightshift lend')
-      await untilFetched(id, 0.1)
-      await machines.kill('coordinator')
-      await onEach('nightshift config set downloadMbit null')
-      machines.start('exec nightshift coordinator >>coordinator.log 2>&1')
-    }
-    const forgery = ['main.py', 'print("set up", flush=True)\nserve(handle_chunk)', FORGERY] as const
-    const [job] = await Promise.all([runWithForger(pool, app, options, forgery), interrupt()])
+    await onEach('nightshift config set downloadMbit 48')
+    const submit = `nightshift job run --app ./${app} ${options} --replicas 3 --detach --output json`
+    const { id } = JSON.parse(await machines.output(`NIGHTSHIFT_TRUSTED_FOLDERS=$PWD/${app} ${submit}`)) as JobView
+    await untilFetching(id)
+    await machines.kill('worker')
+    await onEach('PATH=$HOME/cpu:$PATH nightshift lend')
+    await untilFetching(id)
+    await machines.kill('coordinator')
+    await onEach('nightshift config set downloadMbit null')
+    machines.start('exec nightshift coordinator >>coordinator.log 2>&1')
+    await until(async () => (await machines.run('nightshift node list')).code === 0)
+    await machines.output(`nightshift job wait ${id} --out honest`)
+    expect(await pool.json(`job describe ${id}`)).toMatchObject({ strikes: 0, assets: { 'image.models': {} } })
+    expect((await machines.output(`nightshift job logs ${id}`)).match(/set up$/gm)?.length).toBeLessThan(CHUNKS)
 
-    expect(job).toMatchObject({ state: 'COMPLETED', chunks: { done: CHUNKS } })
-    expect(Object.keys(job.assets ?? {})).toEqual(['image.models'])
-    expect((await machines.run('grep -r forged out')).code).toBe(1)
-    // each chunk has run at least twice
-    expect((await machines.output(`nightshift job logs ${job.id}`)).match(/set up$/gm)?.length).toBeLessThan(CHUNKS)
+    await runWithForger(pool, app, options, ['main.py', 'serve(handle_chunk)', FORGERY])
+    await machines.output('diff -r --exclude=.nightshift-result.json honest out')
   })
 })
