@@ -13,7 +13,11 @@ import { LARGE, type Model, PACKAGES, placeModel, printRow, PYTHON, SMALL } from
 const CHUNKS = Number(process.env['NIGHTSHIFT_BENCH_CHUNKS'] ?? 300)
 const CHUNK_S = 0.2
 const WORDS_PER_TEXT = 14
-const WORKERS = { volunteer: { on: 'host1', goal: 1.15 }, 'own worker': { on: 'desktop', goal: 1.05 } } as const
+/** Each has a coordinator of its own, which `data` selects. */
+const WORKERS = {
+  volunteer: { data: '--data public', goal: 1.15 },
+  'own worker': { data: '--data .local/share/nightshift/coordinator', goal: 1.05 }
+}
 type Worker = keyof typeof WORKERS
 const KINDS = Object.keys(WORKERS) as Worker[]
 
@@ -27,12 +31,13 @@ export async function benchSpeed(machines: UserMachines): Promise<void> {
 }
 
 async function addVolunteer(machines: UserMachines): Promise<void> {
-  const { on } = WORKERS.volunteer
+  const [on, { data }] = ['host1', WORKERS.volunteer] as const
   await machines.addMachine(on)
-  const { invitation } = JSON.parse(await machines.output('nightshift invite --output json')) as { invitation: string }
+  const invited = await machines.output(`nightshift invite ${data} --name lab --output json`)
+  const { invitation } = JSON.parse(invited) as { invitation: string }
   const lend = `nightshift lend ${invitation} --containers-of-others --name ${on}`
   await machines.output(`nightshift config set profile always nice 0; ${lend}`, { on })
-  await until(async () => (await machines.output('nightshift node list')).includes(on))
+  await until(async () => (await machines.output(`nightshift node list ${data}`)).includes(on))
 }
 
 /** The image gets the Python and the packages of the peers. It is built here, since the lab reaches no registry. */
@@ -49,13 +54,17 @@ async function installApp(machines: UserMachines): Promise<void> {
   await chmod(archive, 0o644)
   await cp(new URL('embed', import.meta.url), machines.path('embed'), { recursive: true })
   await cp(new URL('peers.py', import.meta.url), machines.path('peers.py'))
-  await machines.output('nightshift image import embed.tar --name localhost/embed:1')
+  await onBoth(machines, 'image import embed.tar --name localhost/embed:1')
+}
+
+async function onBoth(machines: UserMachines, command: string): Promise<void> {
+  for (const kind of KINDS) await machines.output(`nightshift ${command} ${WORKERS[kind].data}`)
 }
 
 async function timeModel(machines: UserMachines, model: Model): Promise<void> {
   const name = basename(model.name).toLowerCase()
   const bytes = await placeModel(model, machines.path('models', name), machines.path())
-  await machines.output(`nightshift asset push ${name} ./models/${name}`)
+  await onBoth(machines, `asset push ${name} ./models/${name}`)
   const offline = (await prepareOfflineRay(machines.path())).join(' ')
   const peer = async (which: string, count: number): Promise<number> => {
     const output = await machines.output(
@@ -104,18 +113,17 @@ async function writeTexts(machines: UserMachines, count: number, round: number):
   await writeFile(machines.path('texts'), texts.join(''), { mode: 0o644 })
 }
 
-/** Runs the job without checks, while the other worker is paused. */
+/** Runs the job without checks. */
 async function runJob(machines: UserMachines, kind: Worker, model: string, count: number) {
-  for (const other of KINDS)
-    await machines.output(`nightshift node ${other === kind ? 'resume' : 'pause'}`, { on: WORKERS[other].on })
+  const { data } = WORKERS[kind]
   const printed = await machines.output(`rm -rf out; export NIGHTSHIFT_TRUSTED_FOLDERS=$PWD/embed
     start=$EPOCHREALTIME
-    nightshift job run --app ./embed --asset model=${model} --share-assets --determinism none --replicas 1 \
+    nightshift job run ${data} --app ./embed --asset model=${model} --share-assets --replicas 1 \
       --input texts --partitioner lines --param partitioner.count=${count} \
       --assembler concat --param assembler.output=vectors --out out --output json >job.json
     echo $start $EPOCHREALTIME`)
   const [start = NaN, end = NaN] = printed.split(' ').map(Number)
   const { id } = JSON.parse(await readFile(machines.path('job.json'), 'utf8')) as JobView
-  const loads = (await machines.output(`nightshift job logs ${id}`)).match(/loaded$/gm)?.length ?? NaN
+  const loads = (await machines.output(`nightshift job logs ${id} ${data}`)).match(/loaded$/gm)?.length ?? NaN
   return { seconds: end - start, loads }
 }
