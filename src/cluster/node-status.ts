@@ -23,7 +23,7 @@ export async function readNodes(dataDir: string | undefined): Promise<NodeStatus
     throw new NightshiftError('NS_E_NO_COORDINATOR', 'no node runs on this machine', {
       remedy: 'start one with "nightshift up", "nightshift coordinator" or "nightshift worker"'
     })
-  if (endpoints.length === 0)
+  if (endpoints.length === 0 && dataDir !== undefined)
     throw new NightshiftError('NS_E_NO_COORDINATOR', `no node runs on ${dataDir}`, {
       remedy:
         `start it with "nightshift worker --data ${quoted(dataDir)}", ` +

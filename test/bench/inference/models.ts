@@ -10,7 +10,7 @@ export const PACKAGES = ['numpy', 'onnxruntime', 'safetensors', 'tokenizers']
 
 export interface Model {
   readonly name: string
-  readonly files: readonly string[]
+  readonly files: string[]
 }
 
 export const SMALL: Model = { name: 'Xenova/all-MiniLM-L6-v2', files: ['tokenizer.json', 'onnx/model.onnx'] }
