@@ -80,6 +80,8 @@ describe.runIf(hasPackages)('an image made from packages', () => {
       }).trim()
     const program = 'import ctypes, lzma, numpy, sqlite3, ssl, sys; print(numpy.arange(4).sum(), sys.version)'
     for (const python of ['python', '/usr/bin/python3']) expect(run(python, '-c', program)).toMatch(`6 ${version}.`)
+    const compiled = 'import json, numpy, os; print([os.path.exists(it.__spec__.cached) for it in (json, numpy)])'
+    expect(run('python', '-c', compiled)).toBe('[True, True]')
     expect(run('numpy-config', '--version')).toBe('2.5.5')
     expect(await readFile(join(root, 'built-by'), 'utf8')).toMatch(`${version}.`)
   })

@@ -67,7 +67,7 @@ export async function placeCondaPython(
   choice: PythonChoice,
   dir: string,
   root: string,
-  { signal, report }: BuildControl
+  control: BuildControl
 ): Promise<void> {
   const prefix = join(root, PREFIX)
   const library = libraryOf(choice.version ?? '')
@@ -80,12 +80,7 @@ export async function placeCondaPython(
     await mkdir(dirname(join(root, command)), { recursive: true })
     await symlink(`/${PREFIX}/bin/python3`, join(root, command))
   }
-  // An image is read-only, so each task would compile what it imports. Layers keep no times to validate against.
-  const what = "compiling Python's standard library"
-  report(what)
-  const options = ['-q', '--invalidation-mode', 'unchecked-hash', '-x', `${library}/(.*/)?(tests?|idlelib)/`]
-  const paths = ['-d', join('/', PREFIX, library), join(prefix, library)]
-  await openCondaPython(choice, dir).run(['-m', 'compileall', ...options, ...paths], { signal, what })
+  await openCondaPython(choice, dir).compile(root, control, join(PREFIX, library))
 }
 
 function libraryOf(version: string): string {

@@ -178,13 +178,17 @@ export class ImageBuilder {
     if (python !== undefined)
       steps.push({
         key: keyOf(
-          'python',
+          'compiled-python',
           system,
           texts[python],
           ...(REFERENCES_LOCAL_FILES.test(texts[python] ?? '') ? [dir] : []),
           ...conda
         ),
-        make: async root => await (await this.#ownPython(choice)).install(join(dir, python), root, this.#options)
+        make: async root => {
+          const own = await this.#ownPython(choice)
+          await own.install(join(dir, python), root, this.#options)
+          await own.compile(root, this.#options)
+        }
       })
     if (npm.length > 0)
       steps.push({ key: keyOf('npm', system, npm), make: async root => await installNpm(npm, root, this.#options) })
@@ -224,11 +228,13 @@ export class ImageBuilder {
       }
     }
     const packages = [...new Set([...SHELL, ...wanted])].sort()
+    const isCompiled = hasPython(recipe) && forPython === PYTHON
     return {
-      key: keyOf('debian', ROOT_LAYOUT_VERSION, system, packages),
+      key: keyOf(isCompiled ? 'compiled-debian' : 'debian', ROOT_LAYOUT_VERSION, system, packages),
       make: async root => {
         await this.#apt.unpack(packages, root)
         await finishRoot(root, signal)
+        if (isCompiled) await (await this.#ownPython()).compile(root, this.#options, 'usr/lib')
       }
     }
   }

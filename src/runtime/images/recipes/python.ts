@@ -22,6 +22,15 @@ interface RunOptions extends Omit<StepOptions, 'env'> {
   readonly packages?: string
 }
 
+/** Ignores files that do not compile, such as templates. Layers keep no times, so a hash shows a replaced source. */
+const COMPILE = `
+import compileall, py_compile, re, sys
+root, path = sys.argv[1:]
+compileall.compile_dir(
+    root + path, ddir=path, quiet=2, limit_sl_dest=root, rx=re.compile(re.escape(root) + ".*/(tests?|idlelib)/"),
+    invalidation_mode=py_compile.PycInvalidationMode.CHECKED_HASH,
+)`
+
 /** Runs an image's Python and pip from the build cache, so the host needs neither. */
 export class BuildPython {
   readonly #installation: Installation
@@ -84,6 +93,16 @@ export class BuildPython {
     await mkdir(site, { recursive: true })
     await this.run(['-m', 'pip', 'install', '--no-compile', '--target', site, ...args], options)
     await moveScripts(join(site, 'bin'), join(target, 'usr/local/bin'), this.#installation.executable)
+  }
+
+  /**
+   * Adds bytecode to a root filesystem. An image is read-only, so each task would compile what it imports.
+   * @param dir relative to the root; default: that of its packages
+   */
+  async compile(root: string, { signal, report }: BuildControl, dir = this.#installation.site): Promise<void> {
+    const what = `compiling the modules in /${dir}`
+    report(what)
+    await this.run(['-W', 'ignore', '-c', COMPILE, root, `/${dir}`], { signal, what })
   }
 
   /** Downloads one wheel or source distribution and returns its path. */
