@@ -165,7 +165,7 @@ export class WorkerFiles implements LargeFiles {
           log.info({ coordinator, why }, `${wanted.what} comes from the coordinator, since its origin has failed`)
         },
         patienceMs: PATIENCE_MS,
-        onProgress: () => wanted.onBytes(tree.presentBytes)
+        onProgress: (inFlight = 0) => wanted.onBytes(tree.presentBytes + inFlight)
       }
       wanted.onBytes(before)
       await downloadTree(store, tree, sources, signal)

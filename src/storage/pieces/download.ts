@@ -25,7 +25,8 @@ export interface PieceSources {
   readonly onOriginFailure?: (error: unknown) => void
   /** how long to wait for a source that is away; default: not at all */
   readonly patienceMs?: number
-  readonly onProgress?: () => void
+  /** @param inFlight the bytes of pieces that have arrived in part */
+  readonly onProgress?: (inFlight?: number) => void
 }
 
 /** A kill loses the pieces in flight. Small ones are bound by latency, and cost little. */
@@ -67,18 +68,30 @@ export async function downloadTree(
   }
   const missing = tree.missing()
   const areSmall = missing.filter(({ size }) => size < PIECE_BYTES / 4).length > missing.length / 2
+  const inFlight = new Map<string, number>()
+  const report = (): void => sources.onProgress?.(inFlight.values().reduce((sum, length) => sum + length, 0))
   await inParallel(missing, areSmall ? SMALL_PIECES_IN_FLIGHT : LARGE_PIECES_IN_FLIGHT, signal, async (ref, stop) => {
     // another tree with the same file may have brought it
     if (!tree.lacks(ref.sha256)) return
     await withPieceBuffer(ref.size, async buffer => {
-      const sink = sinkInto(buffer, ref, async () => await tree.put(ref.sha256, buffer))
+      const keep = async (): Promise<void> => await tree.put(ref.sha256, buffer)
+      const sink = sinkInto(buffer, ref, keep, length => {
+        inFlight.set(ref.sha256, length)
+        report()
+      })
       await withFetchRetries(async () => await sources.fetch(ref, sink, stop), stop, sources.patienceMs)
     })
-    sources.onProgress?.()
+    inFlight.delete(ref.sha256)
+    report()
   })
 }
 
-function sinkInto(buffer: Buffer, ref: BlobRef, keep: () => Promise<void>): PieceSink {
+function sinkInto(
+  buffer: Buffer,
+  ref: BlobRef,
+  keep: () => Promise<void>,
+  onLength?: (length: number) => void
+): PieceSink {
   return {
     has: () => Promise.resolve(false),
     put: async data => {
@@ -87,6 +100,7 @@ function sinkInto(buffer: Buffer, ref: BlobRef, keep: () => Promise<void>): Piec
         if (length + part.length > buffer.length) throw new NightshiftError('NS_E_BLOB_CORRUPT', 'a piece is too long')
         buffer.set(part, length)
         length += part.length
+        onLength?.(length)
       }
       if (length < buffer.length) throw new NightshiftError('NS_E_BLOB_CORRUPT', 'a piece is too short')
       await keep()
@@ -132,7 +146,11 @@ async function readOrigin(
     const stall = new Watchdog(ORIGIN_STALL_MS, () => new Error('it has stalled'), signal)
     try {
       const data = read(first * PIECE_BYTES, Math.min(file.size, end * PIECE_BYTES), stall)
-      for await (const bytes of cutIntoPieces(data, file.size, first, end, stall.progress)) {
+      const onLength = (length: number): void => {
+        stall.progress()
+        onProgress?.(length)
+      }
+      for await (const bytes of cutIntoPieces(data, file.size, first, end, onLength)) {
         await tree.put(file.pieces[index] ?? '', bytes)
         index++
         onProgress?.()
@@ -152,12 +170,12 @@ async function* cutIntoPieces(
   fileSize: number,
   first: number,
   end: number,
-  onBytes: () => void
+  onLength: (length: number) => void
 ): AsyncGenerator<Uint8Array<ArrayBuffer>> {
   const buffer = Buffer.allocUnsafeSlow(pieceSize(fileSize, first))
   let [index, length] = [first, 0]
   for await (let part of data) {
-    onBytes()
+    onLength(length)
     while (part.length > 0) {
       const size = pieceSize(fileSize, index)
       const taken = part.subarray(0, size - length)
