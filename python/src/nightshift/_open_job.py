@@ -3,6 +3,7 @@
 import base64
 import time
 from collections import deque
+from collections.abc import Mapping
 from typing import Any
 
 from ._connection import Connection
@@ -67,9 +68,18 @@ class OpenJob(Job):
             self._stored = self._returned
 
     def update(
-        self, *, app: StrPath | None = None, hidden: bool | None = None, **settings: str | float | bool | list[str]
+        self,
+        *,
+        app: StrPath | None = None,
+        assets: Mapping[str, StrPath] | None = None,
+        share_assets: bool = False,
+        hidden: bool | None = None,
+        **settings: str | float | bool | list[str],
     ) -> dict[str, Any]:
-        return next(self._client._follow(lambda _: [Job.update(self, app=app, hidden=hidden, **settings)]))
+        def send(_: object) -> list[dict[str, Any]]:
+            return [Job.update(self, app=app, assets=assets, share_assets=share_assets, hidden=hidden, **settings)]
+
+        return next(self._client._follow(send))
 
     def close(self) -> dict[str, Any]:
         """Takes no more chunks. The job completes once it has the results of the others."""
