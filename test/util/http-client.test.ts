@@ -136,7 +136,8 @@ describe.each([
 
   it.each([
     [421, endless(421), ''],
-    [205, WHOLE, ''],
+    // an empty response is asked for again
+    [205, WHOLE, 'a'],
     [302, WHOLE, 'a']
   ])('leaks no connection when unread, with status %i', async (status, later, content) => {
     let asked = 0

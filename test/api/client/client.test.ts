@@ -43,18 +43,18 @@ describe('a client of a malicious or broken coordinator', () => {
   })
 
   it.each([
-    ['<html>502</html>'],
+    ['<html>500</html>'],
     ['null'],
     ['{"error":null}'],
     ['{"error":{"code":5,"message":"x"}}'],
     ['{"error":"no"}']
   ])('rejects the malformed error response %s', async body => {
     const client = await clientOf((_request, response) => {
-      response.writeHead(502).end(body)
+      response.writeHead(500).end(body)
     })
     await expect(client.post('/v1/computing/jobs', {})).rejects.toMatchObject({
       code: 'NS_E_PROTOCOL',
-      message: expect.stringContaining('502') as string
+      message: expect.stringContaining('500') as string
     })
   })
 
