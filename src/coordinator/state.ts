@@ -20,7 +20,7 @@ import type { PublicNames } from '../model/lab-page.ts'
 import type { JobSettings } from '../model/job.ts'
 import type { AttemptId } from '../model/task.ts'
 import type { OpenInvitation, RefusedMachine } from '../model/admission.ts'
-import type { Download } from '../model/download.ts'
+import type { DownloadState } from '../model/download.ts'
 
 /** A worker as the coordinator sees it. */
 export interface WorkerView {
@@ -60,7 +60,7 @@ export interface WorkerView {
   receiptsSentAt?: number
 }
 
-interface ReportedDownload extends Download {
+interface ReportedDownload extends DownloadState {
   readonly jobId: string
   readonly id: string
   readonly bytesPerSecond: number

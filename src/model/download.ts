@@ -1,14 +1,14 @@
 import { MIB } from './units.ts'
 
 /** An image or an asset that tasks are waiting for. */
-export interface Download {
+export interface DownloadState {
   /** such as "the asset t5" */
   readonly what: string
   readonly bytes: number
   readonly total: number
 }
 
-export interface JobDownload extends Download {
+export interface JobDownload extends DownloadState {
   readonly worker: string
   /** of the machine, or the end of its peer id */
   readonly name: string
@@ -20,7 +20,7 @@ export interface JobDownload extends Download {
 export const MAX_REPORTED_DOWNLOADS = 32
 
 /** "fetching the asset t5: 412 of 945 MiB" */
-export function downloadText({ what, bytes, total }: Download): string {
+export function downloadText({ what, bytes, total }: DownloadState): string {
   if (bytes >= total) return `preparing ${what}`
   return `fetching ${what}: ${Math.floor(bytes / MIB)} of ${Math.ceil(total / MIB)} MiB`
 }

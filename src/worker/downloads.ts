@@ -1,8 +1,8 @@
 import { unref } from '#timers'
-import type { Download } from '../model/download.ts'
+import type { DownloadState } from '../model/download.ts'
 import type { LeasedTask } from './attempts.ts'
 
-export interface WorkerDownload extends Download {
+export interface WorkerDownload extends DownloadState {
   readonly coordinator: string
   readonly job: string
   /** the hash of an image's config, or the version of an asset */
@@ -24,7 +24,7 @@ interface Awaited {
 }
 
 /** Reports how far the images and assets are that tasks wait for. */
-export class DownloadProgress {
+export class DownloadReporter {
   readonly #report: (downloads: readonly WorkerDownload[]) => void
   readonly #awaited = new Map<string, Awaited>()
   #isTicking = false
@@ -40,7 +40,7 @@ export class DownloadProgress {
    */
   async during<T>(
     { coordinator, id: { jobId } }: Pick<LeasedTask, 'coordinator' | 'id'>,
-    { id, what, total }: Omit<Download, 'bytes'> & { readonly id: string },
+    { id, what, total }: Omit<DownloadState, 'bytes'> & { readonly id: string },
     work: (onBytes: (bytes: number) => void) => Promise<T>
   ): Promise<T> {
     const key = `${coordinator} ${id}`

@@ -4,7 +4,7 @@ import { totalSize } from '../model/files.ts'
 import { type Image, imageBytes } from '../model/machine.ts'
 import type { Task, TaskIo } from '../model/task.ts'
 import type { LeasedTask } from './attempts.ts'
-import { DownloadProgress, type WorkerDownload } from './downloads.ts'
+import { DownloadReporter, type WorkerDownload } from './downloads.ts'
 import type { JobBundle } from './job-bundles.ts'
 import type { HeldFiles, LargeFiles } from './large-files.ts'
 
@@ -20,11 +20,11 @@ const NO_ASSETS: HeldAssets = { assets: undefined, release: () => undefined }
 /** Gets the large things that a task needs, and reports how far they are. */
 export class TaskDownloads {
   readonly #files: LargeFiles | undefined
-  readonly #progress: DownloadProgress
+  readonly #progress: DownloadReporter
 
   constructor(files: LargeFiles | undefined, report: (downloads: readonly WorkerDownload[]) => void = () => undefined) {
     this.#files = files
-    this.#progress = new DownloadProgress(report)
+    this.#progress = new DownloadReporter(report)
   }
 
   /** @throws NoRoom */

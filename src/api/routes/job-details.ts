@@ -25,7 +25,7 @@ const TaskQuery = Type.Object({
 const REMOVAL_POLL_MS = 2000
 
 /** What a copy or a retry of a job needs, and its published form leaves out. */
-export interface JobOrigin extends Pick<Order, 'after' | 'inputFrom' | 'reuse' | 'assets'> {
+export interface JobProvenance extends Pick<Order, 'after' | 'inputFrom' | 'reuse' | 'assets'> {
   /** the hash of the app that it runs; unset for a draft */
   readonly appHash?: string
   /** its uploaded input */
@@ -55,11 +55,11 @@ export function jobDetailRoutes(server: Routes, { jobList, pipelines, coordinato
   server.get('/jobs/:id/origin', { schema: { hide: true, params: ById } }, async ({ user, params }) => {
     const { jobs, content } = coordinator
     const { order } = jobList.get(user, params.id)
-    const files: JobOrigin['files'][number][] = []
+    const files: JobProvenance['files'][number][] = []
     for (const file of order.files ?? [])
       files.push({ ...file, isStored: (await content.size(file.sha256)) !== undefined })
     const app = jobs.has(order.id) ? { appHash: jobs.submitted(order.id).spec.app.hash } : {}
-    return { ...pick(order, ['after', 'inputFrom', 'reuse', 'assets']), ...app, files } satisfies JobOrigin
+    return { ...pick(order, ['after', 'inputFrom', 'reuse', 'assets']), ...app, files } satisfies JobProvenance
   })
   server.get('/jobs/:id/explain', about('Explain the state of a job', { params: ById }), async request => {
     const id = startedJob(request)

@@ -1,4 +1,4 @@
-import { type Download, type JobDownload, MAX_REPORTED_DOWNLOADS } from '../../model/download.ts'
+import { type DownloadState, type JobDownload, MAX_REPORTED_DOWNLOADS } from '../../model/download.ts'
 import { shortPeer } from '../../model/labels.ts'
 import { imageBytes, imageFor } from '../../model/machine.ts'
 import { jobEnded } from '../../model/states.ts'
@@ -36,7 +36,11 @@ export function recordDownloads(turn: Turn, worker: WorkerView, { downloads }: H
   }
 }
 
-function rateOf(last: (Download & { bytesPerSecond: number }) | undefined, { bytes }: Download, ms: number): number {
+function rateOf(
+  last: (DownloadState & { bytesPerSecond: number }) | undefined,
+  { bytes }: DownloadState,
+  ms: number
+): number {
   if (last === undefined) return 0
   const rate = (Math.max(0, bytes - last.bytes) / ms) * 1000
   return Math.round(
@@ -44,8 +48,8 @@ function rateOf(last: (Download & { bytesPerSecond: number }) | undefined, { byt
   )
 }
 
-function describe({ record: { spec } }: Job, { id, bytes }: DownloadReport): Download | undefined {
-  const sized = (what: string, total: number): Download => ({ what, bytes: Math.min(bytes, total), total })
+function describe({ record: { spec } }: Job, { id, bytes }: DownloadReport): DownloadState | undefined {
+  const sized = (what: string, total: number): DownloadState => ({ what, bytes: Math.min(bytes, total), total })
   for (const { app, images } of [spec, ...(spec.earlier ?? [])]) {
     const asset = Object.values(assetsOf(app, images) ?? {}).find(({ listing }) => listing.sha256 === id)
     if (asset !== undefined) return sized(`the asset ${asset.label}`, asset.bytes)

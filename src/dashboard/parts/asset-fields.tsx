@@ -6,16 +6,16 @@ import { useApiQuery } from '../data.ts'
 import { bytes } from '../format.ts'
 import { sentence } from './states.tsx'
 
-export const ASSETS_PATH = '/v1/dev/assets'
+export const ASSETS_URL = '/v1/dev/assets'
 
 export const shortVersion = (version: string): string => version.slice(0, 12)
 
 /** Names this very version. */
-export const referenceOf = ({ name, version }: AssetView): string =>
+export const assetReferenceOf = ({ name, version }: AssetView): string =>
   name === undefined ? `sha256:${version}` : `${name}@${version}`
 
 /** The versions that a job has. A slot with a dot belongs to its image. */
-export function assetsOfJob(run: JobView | null): AssetChoices {
+export function assetChoicesOf(run: JobView | null): AssetChoices {
   const slots = Object.entries(run?.assets ?? {}).filter(([slot]) => !slot.includes('.'))
   return Object.fromEntries(slots.map(([slot, { version }]) => [slot, `sha256:${version}`]))
 }
@@ -41,15 +41,15 @@ interface AssetFieldsProps {
 /** A choice of asset for each slot of an app. */
 export function AssetFields({ defaults, chosen, onChange }: AssetFieldsProps) {
   const slots = Object.entries({ ...defaults, ...chosen })
-  const list = useApiQuery<{ assets: readonly AssetView[] }>(slots.length === 0 ? undefined : ASSETS_PATH)
+  const list = useApiQuery<{ assets: readonly AssetView[] }>(slots.length === 0 ? undefined : ASSETS_URL)
   const assets = list.data?.assets ?? []
   const labelOf = (asset: AssetView): string =>
     `${asset.label} ${shortVersion(asset.version)}${asset.isCurrent ? ', current' : ''}, ${bytes(asset.bytes)}`
-  const options = assets.map(asset => ({ value: referenceOf(asset), label: labelOf(asset) }))
+  const options = assets.map(asset => ({ value: assetReferenceOf(asset), label: labelOf(asset) }))
   return slots.map(([slot, reference]) => {
     const meant = assets.find(
       asset =>
-        [referenceOf(asset), `sha256:${asset.version}`].includes(reference) ||
+        [assetReferenceOf(asset), `sha256:${asset.version}`].includes(reference) ||
         (asset.isCurrent && asset.name === reference)
     )
     return (
@@ -59,7 +59,7 @@ export function AssetFields({ defaults, chosen, onChange }: AssetFieldsProps) {
         allowDeselect={false}
         // The default may be an asset of the app's owner.
         data={meant === undefined ? [{ value: reference, label: reference.slice(0, 40) }, ...options] : options}
-        value={meant === undefined ? reference : referenceOf(meant)}
+        value={meant === undefined ? reference : assetReferenceOf(meant)}
         onChange={value => onChange({ ...chosen, [slot]: value ?? reference })}
       />
     )

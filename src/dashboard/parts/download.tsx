@@ -1,10 +1,10 @@
 import type { ReactNode } from 'react'
-import { type Download, downloadText } from '../../model/download.ts'
+import { type DownloadState, downloadText } from '../../model/download.ts'
 import { ProgressBar } from './job-state.tsx'
 import { sentence } from './states.tsx'
 
 /** An image or an asset that tasks wait for. */
-export function DownloadProgress({ download, children }: { download: Download; children?: ReactNode }) {
+export function DownloadProgress({ download, children }: { download: DownloadState; children?: ReactNode }) {
   const text = sentence(downloadText(download))
   return (
     <div className="download">

@@ -9,7 +9,7 @@ import { LIMITS } from '../../model/limits.ts'
 import { checkRelativePath, isHidden } from '../../model/paths.ts'
 import { checkModelSymlinks } from '../../runtime/images/recipes/models.ts'
 import { requireAssetLimits } from '../../storage/pieces/listing.ts'
-import { describeLocalFiles, type LocalFile } from '../../storage/pieces/local-files.ts'
+import { describeLocalFiles, type HashedFile } from '../../storage/pieces/local-files.ts'
 import { cacheDirectory } from '../../util/paths.ts'
 import type { Frontend } from '../frontend.ts'
 
@@ -78,7 +78,7 @@ export async function readLocalSource(
   frontend: Frontend,
   source: string,
   options: SourceOptions & { readonly signal: AbortSignal }
-): Promise<readonly LocalFile[]> {
+): Promise<readonly HashedFile[]> {
   const files = await listLocalSource(source, options)
   return await frontend.transfer(`reading ${source}`, totalSize(files), async counter => {
     let done = 0

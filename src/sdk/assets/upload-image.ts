@@ -9,7 +9,7 @@ import { openChecked } from '../../fs/read-file.ts'
 import { removeTree } from '../../fs/remove-tree.ts'
 import { createScratchDirectory } from '../../fs/scratch-directory.ts'
 import { PIECE_BYTES } from '../../model/asset.ts'
-import type { LocalFile } from '../../storage/pieces/local-files.ts'
+import type { HashedFile } from '../../storage/pieces/local-files.ts'
 import { hashPieces, readFully } from '../../storage/pieces/piece-hashes.ts'
 import { cacheDirectory } from '../../util/paths.ts'
 import type { ApiClient } from '../client/api-client.ts'
@@ -32,7 +32,7 @@ export async function uploadArchive(client: ApiClient, hostPath: string, upload:
   const cuts = await cutsOf(file, size)
   const segments = await frontend.transfer(`reading the image ${name}`, size, async counter => {
     const onBytes = counter.skip
-    return await Array.fromAsync(cuts.slice(1), async (end, index): Promise<LocalFile> => {
+    return await Array.fromAsync(cuts.slice(1), async (end, index): Promise<HashedFile> => {
       const start = cuts[index] ?? 0
       const pieces = await hashPieces(file, end - start, { start, signal, onBytes })
       return { path: String(index).padStart(5, '0'), size: end - start, pieces, hostPath, start }

@@ -9,7 +9,7 @@ import { PIECE_BYTES } from '../../model/asset.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { totalSize } from '../../model/files.ts'
 import { fileId, pieceSize } from '../../storage/pieces/listing.ts'
-import { changedMeanwhile, type LocalFile, stampOf } from '../../storage/pieces/local-files.ts'
+import { changedMeanwhile, type HashedFile, changeStampOf } from '../../storage/pieces/local-files.ts'
 import { readFully } from '../../storage/pieces/piece-hashes.ts'
 import { inParallel } from '../../util/in-parallel.ts'
 import { lentDirectory } from '../../util/paths.ts'
@@ -21,7 +21,7 @@ const CONCURRENCY = 4
 const MAX_DAMAGED_COPIES = 3
 
 interface LocalPiece {
-  readonly file: LocalFile
+  readonly file: HashedFile
   readonly start: number
   readonly size: number
 }
@@ -33,7 +33,7 @@ interface LocalPiece {
  */
 export async function uploadTree(
   client: ApiClient,
-  files: readonly LocalFile[],
+  files: readonly HashedFile[],
   { frontend, what, signal }: { readonly frontend: Frontend; readonly what: string; readonly signal: AbortSignal }
 ): Promise<string> {
   const listed = files.map(({ path, size, pieces }) => ({ path, size, pieces }))
@@ -61,7 +61,7 @@ export async function uploadTree(
   return version
 }
 
-function piecesOf(files: readonly LocalFile[]): ReadonlyMap<string, LocalPiece> {
+function piecesOf(files: readonly HashedFile[]): ReadonlyMap<string, LocalPiece> {
   const pieces = new Map<string, LocalPiece>()
   for (const file of files)
     for (const [index, sha256] of file.pieces.entries())
@@ -90,7 +90,7 @@ async function sendPiece(client: ApiClient, path: string, piece: LocalPiece, sig
  * Puts large files into the data directory of the user's own coordinator, which then need not receive and hash them.
  * Whatever does not work this way is uploaded.
  */
-async function lendFiles(client: ApiClient, dataDir: string, files: readonly LocalFile[], upload: PendingUpload) {
+async function lendFiles(client: ApiClient, dataDir: string, files: readonly HashedFile[], upload: PendingUpload) {
   const missing = new Set(upload.missing)
   const large = files.filter(
     ({ size, start, pieces }) => size > PIECE_BYTES && start === undefined && pieces.some(it => missing.has(it))
@@ -108,7 +108,7 @@ async function lendFiles(client: ApiClient, dataDir: string, files: readonly Loc
 }
 
 /** A user's file is copied, since training may overwrite it in place. False if it has changed since it was hashed. */
-async function placeCopy({ hostPath, stamp }: LocalFile, target: string): Promise<boolean> {
+async function placeCopy({ hostPath, stamp }: HashedFile, target: string): Promise<boolean> {
   if (stamp === undefined) {
     await link(await realpath(hostPath), target)
     return true
@@ -117,5 +117,5 @@ async function placeCopy({ hostPath, stamp }: LocalFile, target: string): Promis
   // the descriptor's file, whatever the path leads to by now
   const opened = process.platform === 'linux' ? `/proc/self/fd/${file.fd}` : hostPath
   await copyFile(opened, target, constants.COPYFILE_EXCL | constants.COPYFILE_FICLONE)
-  return stampOf(await file.stat({ bigint: true })) === stamp
+  return changeStampOf(await file.stat({ bigint: true })) === stamp
 }

@@ -43,7 +43,7 @@ import type { MachineVariant } from './machine-variants.ts'
 import { checkerConfigOf, withCheckerRequirements } from '../../model/checker-config.ts'
 import { resultCheckerLimits } from '../../data/blocks/result-checker.ts'
 import { type AssetSources, assetsNamedBy, IMAGE_MODELS_SLOT, noAssetsOn } from '../../model/asset.ts'
-import { type LocalFile, localInputFiles } from '../../storage/pieces/local-files.ts'
+import { type HashedFile, localInputFiles } from '../../storage/pieces/local-files.ts'
 import type { ApiClient } from '../client/api-client.ts'
 import { findCoordinator } from '../client/connect.ts'
 import { LocalAssets } from './local-assets.ts'
@@ -281,7 +281,7 @@ interface OpenExecutor {
   readonly container?: ContainerTask
   readonly imagePart?: NonNullable<TaskIo['imagePart']>
   /** of the image's recipe: the files, or the version that a coordinator has */
-  readonly models?: readonly LocalFile[] | string | undefined
+  readonly models?: readonly HashedFile[] | string | undefined
   /** what may help if the block fails */
   readonly advice?: string | undefined
   readonly close: () => Promise<void>

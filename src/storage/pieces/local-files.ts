@@ -11,7 +11,7 @@ import type { InputFile } from '../../model/task.ts'
 import { tryParseJson } from '../../util/json.ts'
 import { hashPieces } from './piece-hashes.ts'
 
-export interface LocalFile extends ListedFile {
+export interface HashedFile extends ListedFile {
   readonly hostPath: string
   /** set if it is only a part of that file */
   readonly start?: number
@@ -29,7 +29,7 @@ interface DescribeOptions {
 /** A write within the same tick of the file system's clock would go unnoticed. */
 const SETTLED_MS = 2000
 
-export function stampOf({ dev, ino, size, mtimeNs, ctimeNs }: BigIntStats): string {
+export function changeStampOf({ dev, ino, size, mtimeNs, ctimeNs }: BigIntStats): string {
   return [dev, ino, size, mtimeNs, ctimeNs].join()
 }
 
@@ -37,24 +37,26 @@ export function stampOf({ dev, ino, size, mtimeNs, ctimeNs }: BigIntStats): stri
 export async function describeLocalFiles(
   files: readonly { readonly path: string; readonly hostPath: string }[],
   options: DescribeOptions
-): Promise<LocalFile[]> {
+): Promise<HashedFile[]> {
   return await Array.fromAsync(files, async ({ path, hostPath }) => ({ path, ...(await describe(hostPath, options)) }))
 }
 
 async function describe(hostPath: string, { cacheDir, signal, onBytes }: DescribeOptions) {
   await using file = await openChecked(hostPath)
   const before = await file.stat({ bigint: true })
-  const [size, stamp] = [Number(before.size), stampOf(before)]
+  const [size, stamp] = [Number(before.size), changeStampOf(before)]
   const memoDir = cacheDir === undefined || size <= PIECE_BYTES ? undefined : join(cacheDir, 'piece-hashes')
   const memo = memoDir && join(memoDir, hash('sha256', `${HOST_TAG} ${hostPath}`))
-  const known = tryParseJson(memo === undefined ? '' : await readFile(memo, 'utf8').catch(() => '')) as LocalFile | null
+  const known = tryParseJson(
+    memo === undefined ? '' : await readFile(memo, 'utf8').catch(() => '')
+  ) as HashedFile | null
   if (known?.stamp === stamp) {
     onBytes?.(size)
     return { hostPath, size, stamp, pieces: known.pieces }
   }
   const isSettled = Date.now() - Number(before.ctimeMs) > SETTLED_MS
   const pieces = await hashPieces(file, size, { signal, onBytes })
-  if (stampOf(await file.stat({ bigint: true })) !== stamp) throw changedMeanwhile(hostPath)
+  if (changeStampOf(await file.stat({ bigint: true })) !== stamp) throw changedMeanwhile(hostPath)
   if (memoDir !== undefined && memo !== undefined && isSettled)
     await mkdir(memoDir, { recursive: true, mode: 0o700 })
       .then(async () => await writeFile(memo, JSON.stringify({ stamp, pieces })))
@@ -70,7 +72,7 @@ export function changedMeanwhile(hostPath: string): NightshiftError {
 }
 
 /** For a run on this machine. A user's files are copied for it, and those of the cache linked. */
-export function localInputFiles(files: readonly LocalFile[], dir: string): InputFile[] {
+export function localInputFiles(files: readonly HashedFile[], dir: string): InputFile[] {
   return files.map(({ path, size, hostPath, stamp }) => ({
     path: `${dir}/${path}`,
     size,

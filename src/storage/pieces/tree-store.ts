@@ -10,7 +10,7 @@ import { createSemaphore } from '../../util/limits/semaphore.ts'
 import { fileId, parseListing } from './listing.ts'
 import { HASH_CONCURRENCY } from './piece-hashes.ts'
 import { COMPLETE_MODE, PiecedFile } from './pieced-file.ts'
-import { Tree, type TreeEntry } from './tree.ts'
+import { Tree, type StoredEntry } from './tree.ts'
 
 /** In a node's data directory: the parent of its stores. */
 export const TREE_STORES_DIR = 'assets'
@@ -131,7 +131,7 @@ export class TreeStore {
   }
 
   async #index(version: string, size: number, listed: ReturnType<typeof parseListing>, usedAt: number): Promise<Tree> {
-    const entries: TreeEntry[] = []
+    const entries: StoredEntry[] = []
     for (const entry of listed) {
       const id = fileId(entry)
       const file = this.#files.get(id) ?? (await PiecedFile.open(join(this.dir, 'files', id), entry))

@@ -10,7 +10,7 @@ import { pieceSize } from './listing.ts'
 import { pieceHash } from './piece-hashes.ts'
 import type { PiecedFile } from './pieced-file.ts'
 
-export interface TreeEntry extends ListedFile {
+export interface StoredEntry extends ListedFile {
   readonly file: PiecedFile
 }
 
@@ -20,7 +20,7 @@ export interface PiecePlace {
 }
 
 /** Bytes of a file of the host. */
-export interface FileRange {
+export interface HostRange {
   readonly hostPath: string
   readonly start: number
   readonly size: number
@@ -29,7 +29,7 @@ export interface FileRange {
 /** One version of an asset, or an image layer, in a `TreeStore`. It may be incomplete. */
 export class Tree {
   readonly listing: BlobRef
-  readonly entries: readonly TreeEntry[]
+  readonly entries: readonly StoredEntry[]
   /** without duplicates */
   readonly files: readonly PiecedFile[]
   readonly bytes: number
@@ -43,7 +43,7 @@ export class Tree {
   /** @param admit throws if the disk cannot take so many bytes */
   constructor(
     { path, usedAt, ...listing }: BlobRef & { readonly path: string; readonly usedAt: number },
-    entries: readonly TreeEntry[],
+    entries: readonly StoredEntry[],
     admit: (bytes: number) => Promise<void>
   ) {
     this.listing = listing
@@ -106,7 +106,7 @@ export class Tree {
   }
 
   /** Where its listing or one of its pieces can be read. */
-  rangeOf(sha256: string): FileRange | undefined {
+  rangeOf(sha256: string): HostRange | undefined {
     if (sha256 === this.version) return { hostPath: this.#listingPath, start: 0, size: this.listing.size }
     const { file, index = 0 } = this.placeOf(sha256) ?? {}
     return file && { hostPath: file.path, start: index * PIECE_BYTES, size: pieceSize(file.size, index) }

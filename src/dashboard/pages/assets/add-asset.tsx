@@ -9,7 +9,7 @@ import { DropFiles } from '../../parts/drop-files.tsx'
 import { ProgressBar } from '../../parts/job-state.tsx'
 import { NameField } from '../../parts/name-field.tsx'
 import { FailureNotice, MutedText } from '../../parts/states.tsx'
-import { type AssetFile, pullAsset, type PushProgress, uploadAsset } from './push.ts'
+import { type AssetFile, requestPull, type PushProgress, uploadAsset } from './push.ts'
 
 /** A model's name as the hub shows it, without the prefix that the API needs. */
 const MODEL = /^[\w.-]+\/[\w.-]+(@\S+)?$/
@@ -35,7 +35,7 @@ export function AddAsset({ onDone }: { onDone: () => void }) {
     const request = { name, source: MODEL.test(source) ? `hf:${source}` : source, ...secret }
     setError(undefined)
     try {
-      await (kind === 'remote' ? pullAsset(request, control) : uploadAsset(name, files, control))
+      await (kind === 'remote' ? requestPull(request, control) : uploadAsset(name, files, control))
       showDone(`The asset ${name} is ready`)
       onDone()
     } catch (caught) {

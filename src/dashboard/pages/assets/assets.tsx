@@ -4,7 +4,7 @@ import type { AssetView } from '../../../model/asset.ts'
 import { useApiQuery } from '../../data.ts'
 import { bytes, countOf, shortId, since } from '../../format.ts'
 import { act } from '../../parts/act.ts'
-import { ASSETS_PATH, referenceOf, shortVersion } from '../../parts/asset-fields.tsx'
+import { ASSETS_URL, assetReferenceOf, shortVersion } from '../../parts/asset-fields.tsx'
 import { type Column, DataTable, RowLink } from '../../parts/data-table.tsx'
 import { DialogButton } from '../../parts/dialog.tsx'
 import { PageHead, Panel } from '../../parts/shell.tsx'
@@ -46,7 +46,7 @@ function RemoveButton(asset: AssetView) {
   const what = `${asset.label} ${shortVersion(asset.version)}`
   const remove = (): void => {
     if (confirm(`Remove ${what}? This cannot be undone.`))
-      void act('DELETE', `${ASSETS_PATH}/${encodeURIComponent(referenceOf(asset))}`, `${what} was removed`)
+      void act('DELETE', `${ASSETS_URL}/${encodeURIComponent(assetReferenceOf(asset))}`, `${what} was removed`)
   }
   if (asset.jobs.length > 0) return 'in use'
   return (
@@ -66,7 +66,7 @@ const COLUMNS: readonly Column<AssetView>[] = [
 ]
 
 export function AssetsPage() {
-  const assets = useApiQuery<{ assets: readonly AssetView[] }>(ASSETS_PATH, POLL_MS)
+  const assets = useApiQuery<{ assets: readonly AssetView[] }>(ASSETS_URL, POLL_MS)
   return (
     <>
       <PageHead
@@ -90,7 +90,7 @@ export function AssetsPage() {
                 Add one, then name it under <code>assets</code> in an app's manifest.
               </Empty>
             ) : (
-              <DataTable label="Assets" rows={rows} columns={COLUMNS} idOf={referenceOf} />
+              <DataTable label="Assets" rows={rows} columns={COLUMNS} idOf={assetReferenceOf} />
             )
           }
         </QueryView>

@@ -24,7 +24,7 @@ type PullLine =
   | { readonly error: { readonly code: string; readonly message: string; readonly remedy?: string } }
 
 /** Has the coordinator fetch an asset from a hub, a URL or a bucket. */
-export async function pullAsset(request: object, { onProgress, signal }: PushControl): Promise<void> {
+export async function requestPull(request: object, { onProgress, signal }: PushControl): Promise<void> {
   onProgress({ step: 'Fetching', bytes: 0 })
   for await (const line of lines<PullLine>('/v1/dev/assets/pull', signal, request)) {
     if ('asset' in line) return

@@ -2,7 +2,7 @@ import { Button, Group, Menu, Stack, Tabs, Text, VisuallyHidden } from '@mantine
 import { Ellipsis, Pencil, Play, Square, Trash2 } from 'lucide-react'
 import { useState } from 'react'
 import { Link, useLocation } from 'wouter'
-import type { JobOrigin } from '../../../api/routes/job-details.ts'
+import type { JobProvenance } from '../../../api/routes/job-details.ts'
 import { isNotFoundError, requestApi } from '../../connection.ts'
 import { type ListedJob, useApiQuery, useMe } from '../../data.ts'
 import { useChunkSteps, useLiveJob } from '../../live.ts'
@@ -238,7 +238,7 @@ function Warnings({ warnings, isFolded }: { warnings: readonly string[]; isFolde
 }
 
 function EditButton({ job }: { job: ListedJob }) {
-  const origin = useApiQuery<JobOrigin>(`/v1/computing/jobs/${job.id}/origin`).data
+  const origin = useApiQuery<JobProvenance>(`/v1/computing/jobs/${job.id}/origin`).data
   const { user } = useMe()
   if (origin === undefined || job.templateInfo.owner !== user?.id || !fitsForm(job, origin)) return null
   return (

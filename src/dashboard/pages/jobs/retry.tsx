@@ -1,7 +1,7 @@
 import { Select, Text, Textarea } from '@mantine/core'
 import { RotateCcw } from 'lucide-react'
 import { useState } from 'react'
-import type { JobOrigin } from '../../../api/routes/job-details.ts'
+import type { JobProvenance } from '../../../api/routes/job-details.ts'
 import { type CatalogItem, type ListedJob, useApiQuery, useOwnerLabel } from '../../data.ts'
 import { showError } from '../../parts/act.ts'
 import { count, shortId } from '../../format.ts'
@@ -36,7 +36,7 @@ interface AppChoices {
 /** The job's own code, and what else has been pushed under its app's name. Undefined until that is current. */
 function useAppChoices(job: ListedJob): AppChoices | undefined {
   const apps = useApiQuery<{ apps: readonly CatalogItem[] }>('/v1/dev/apps?limit=1000')
-  const origin = useApiQuery<JobOrigin>(`/v1/computing/jobs/${job.id}/origin`)
+  const origin = useApiQuery<JobProvenance>(`/v1/computing/jobs/${job.id}/origin`)
   const ownerLabel = useOwnerLabel()
   if (!apps.isFetchedAfterMount || !origin.isFetchedAfterMount) return undefined
   const tag = job.run?.app ?? ''

@@ -6,7 +6,7 @@ import type { JobSettings } from '../../../model/job.ts'
 import { requestApi } from '../../connection.ts'
 import type { JsonSchema, ListedJob } from '../../data.ts'
 import { act, showDone, showError } from '../../parts/act.ts'
-import { AssetFields, assetsOfJob, withSharingQuestion } from '../../parts/asset-fields.tsx'
+import { AssetFields, assetChoicesOf, withSharingQuestion } from '../../parts/asset-fields.tsx'
 import { DialogButton, DialogForm } from '../../parts/dialog.tsx'
 import { SchemaForm, type Values } from '../../parts/schema-form.tsx'
 import { TOLERANCE_FIELD } from '../new-job/draft.ts'
@@ -40,7 +40,7 @@ export function SettingsFields({ job, changes, onChange }: SettingsFieldsProps) 
   return (
     <>
       <AssetFields
-        defaults={assetsOfJob(job.run)}
+        defaults={assetChoicesOf(job.run)}
         chosen={(changes['assets'] ?? {}) as AssetChoices}
         onChange={assets => onChange({ ...changes, assets })}
       />

@@ -1,11 +1,11 @@
 import { addressOf, locationOf } from '../../../model/address.ts'
-import type { JobOrigin } from '../../../api/routes/job-details.ts'
+import type { JobProvenance } from '../../../api/routes/job-details.ts'
 import type { AssetChoices } from '../../../model/asset.ts'
 import type { DataLocation } from '../../../model/block.ts'
 import type { SettingWith } from '../../../model/job-settings.ts'
 import type { SentFile } from '../../connection.ts'
 import type { ListedJob, JsonSchema } from '../../data.ts'
-import { assetsOfJob } from '../../parts/asset-fields.tsx'
+import { assetChoicesOf } from '../../parts/asset-fields.tsx'
 import { quotedForPasting } from '../../parts/command.tsx'
 import type { Values } from '../../parts/schema-form.tsx'
 import { commandOfJob } from './command-app.ts'
@@ -70,20 +70,20 @@ export function draftOf(job: ListedJob, userId: string | undefined): Draft {
     assembler: engine('assembler'),
     params: { partitioner: params.partitioner, app: params.app, assembler: params.assembler },
     config,
-    assets: isOwn ? assetsOfJob(run) : {},
+    assets: isOwn ? assetChoicesOf(run) : {},
     ...dataSourceFields(dataSource),
     ...(isOwn ? {} : { secret: '', template: '', config: inheritedFrom(config) })
   }
 }
 
 /** A draft as its owner edits it. Unlike a copy, it keeps its destination. */
-export function editedDraftOf(job: ListedJob, { reuse, assets }: JobOrigin): Draft {
+export function editedDraftOf(job: ListedJob, { reuse, assets }: JobProvenance): Draft {
   const destination = job.dataDestination === null ? undefined : addressOf(job.dataDestination)
   return { ...draftOf(job, job.templateInfo.owner), reuse, assets, description: job.description, destination }
 }
 
 /** Whether the form can hold all of a draft. One that the API has made may have more. */
-export function fitsForm(job: ListedJob, origin: JobOrigin): boolean {
+export function fitsForm(job: ListedJob, origin: JobProvenance): boolean {
   const body = bodyOf(editedDraftOf(job, origin), '', [])
   const isKept = (name: 'dataSource' | 'dataDestination'): boolean =>
     Object.entries(job[name]?.params ?? {}).every(([key, value]) => body[name]?.params?.[key] === value)

@@ -2,7 +2,7 @@ import { Button, Group, SegmentedControl, Select, SimpleGrid, Stack, Textarea, T
 import { Play } from 'lucide-react'
 import { useState } from 'react'
 import { Link, useLocation, useSearchParams } from 'wouter'
-import type { JobOrigin } from '../../../api/routes/job-details.ts'
+import type { JobProvenance } from '../../../api/routes/job-details.ts'
 import type { AssetChoices } from '../../../model/asset.ts'
 import { requestApi } from '../../connection.ts'
 import { type CatalogItem, type ListedJob, type JsonSchema, useApiQuery, useMe, useOwnerLabel } from '../../data.ts'
@@ -26,7 +26,7 @@ import { BucketOutput, DataInput } from './data.tsx'
 import { PlanOf } from './plan.tsx'
 import { SaveTemplate } from './save-template.tsx'
 import { useSentFiles } from './sent-files.ts'
-import { type Template, withApp, withTemplate } from './templates.ts'
+import { type FormTemplate, withApp, withTemplate } from './templates.ts'
 import { showError } from '../../parts/act.ts'
 import { AssetFields, withSharingQuestion } from '../../parts/asset-fields.tsx'
 import { Form } from '../../parts/form.tsx'
@@ -38,10 +38,10 @@ export function NewJobPage() {
   // The URL is untrusted. Encoding prevents path traversal to an uploaded file that mimics a job.
   const path = like === null ? undefined : `/v1/computing/jobs/${encodeURIComponent(like)}`
   const earlier = useApiQuery<{ job: ListedJob }>(path)
-  const origin = useApiQuery<JobOrigin>(path && `${path}/origin`)
+  const origin = useApiQuery<JobProvenance>(path && `${path}/origin`)
   const apps = useApiQuery<{ apps: readonly CatalogItem[] }>('/v1/dev/apps?limit=1000')
   const engines = useApiQuery<{ engines: readonly CatalogItem[] }>('/v1/dev/engines?limit=1000')
-  const templates = useApiQuery<{ templates: readonly Template[] }>('/v1/dev/templates?limit=1000')
+  const templates = useApiQuery<{ templates: readonly FormTemplate[] }>('/v1/dev/templates?limit=1000')
   // The form starts from these once, so a cached answer will not do.
   for (const needed of [apps, engines, templates, ...(like === null ? [] : [earlier, origin])]) {
     if (needed.data === undefined) return <QueryView<unknown> of={needed}>{() => null}</QueryView>
@@ -70,9 +70,9 @@ export function NewJobPage() {
 interface JobFormProps {
   readonly apps: readonly CatalogItem[]
   readonly engines: readonly CatalogItem[]
-  readonly templates: readonly Template[]
+  readonly templates: readonly FormTemplate[]
   readonly first: Draft
-  readonly files: JobOrigin['files']
+  readonly files: JobProvenance['files']
   /** the draft that is being edited */
   readonly replaces?: string
 }

@@ -1,5 +1,5 @@
 import { useEffect, useRef, useState } from 'react'
-import type { JobOrigin } from '../../../api/routes/job-details.ts'
+import type { JobProvenance } from '../../../api/routes/job-details.ts'
 import { type SentFile, sendFile } from '../../connection.ts'
 
 export interface NamedFile {
@@ -30,7 +30,7 @@ const uploaded = new Map<string, File>()
  * Uploads files as soon as they are chosen, so that the job can be estimated before it starts.
  * @param earlier the input of the job that is copied
  */
-export function useSentFiles(earlier: JobOrigin['files']): SentFiles {
+export function useSentFiles(earlier: JobProvenance['files']): SentFiles {
   const [state, setState] = useState(NOTHING)
   const current = useRef<AbortController>(undefined)
   const choose = (files: readonly File[]): void => {

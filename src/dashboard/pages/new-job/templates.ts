@@ -3,7 +3,7 @@ import type { CatalogItem } from '../../data.ts'
 import type { Values } from '../../parts/schema-form.tsx'
 import { dataSourceFields, type Draft, EMPTY } from './draft.ts'
 
-export interface Template extends Pick<Draft, 'app' | 'partitioner' | 'assembler' | 'params'> {
+export interface FormTemplate extends Pick<Draft, 'app' | 'partitioner' | 'assembler' | 'params'> {
   readonly id: string
   readonly owner: string
   /** the name of the app that it was pushed with */
@@ -15,7 +15,7 @@ export interface Template extends Pick<Draft, 'app' | 'partitioner' | 'assembler
 const strictnessOf = (trust: unknown): number => ['verified', 'private', 'local'].findIndex(level => level === trust)
 
 /** The engines, parameters and settings that a template gives a draft. */
-function defaultsOf(draft: Draft, template: Template, all: readonly Template[]): Partial<Draft> {
+function defaultsOf(draft: Draft, template: FormTemplate, all: readonly FormTemplate[]): Partial<Draft> {
   const { partitioner, assembler, params, config = {} } = template
   // Never relax the trust level: its field is collapsed, so the change would go unnoticed.
   const { trust, budget } = draft.config
@@ -30,7 +30,7 @@ function defaultsOf(draft: Draft, template: Template, all: readonly Template[]):
   }
 }
 
-export function withTemplate(draft: Draft, template: Template, all: readonly Template[]): Draft {
+export function withTemplate(draft: Draft, template: FormTemplate, all: readonly FormTemplate[]): Draft {
   const { id, app, dataSource } = template
   return {
     ...draft,
@@ -43,7 +43,7 @@ export function withTemplate(draft: Draft, template: Template, all: readonly Tem
 }
 
 /** Chooses an app with the template that came with it, as `job run` does. The data stays the user's choice. */
-export function withApp(draft: Draft, app: CatalogItem | undefined, all: readonly Template[]): Draft {
+export function withApp(draft: Draft, app: CatalogItem | undefined, all: readonly FormTemplate[]): Draft {
   const own = all.find(({ cameWith, owner }) => app !== undefined && cameWith === app.name && owner === app.owner)
   const chosen = { ...draft, template: '', app: app?.id ?? '', assets: {} }
   if (own === undefined) return { ...chosen, params: { ...draft.params, app: {} } }

@@ -8,14 +8,14 @@ import type { ListedFile } from '../../../model/asset.ts'
 import { errorMessage, NightshiftError } from '../../../model/errors.ts'
 import { LIMITS } from '../../../model/limits.ts'
 import { requireAssetLimits } from '../../../storage/pieces/listing.ts'
-import { describeLocalFiles, type LocalFile } from '../../../storage/pieces/local-files.ts'
+import { describeLocalFiles, type HashedFile } from '../../../storage/pieces/local-files.ts'
 import type { BuildControl } from './debian.ts'
 import { ModelHub } from './model-hub.ts'
 import { keyOf, type ModelPart } from './recipe.ts'
 
 /** Files in the cache, and where they are from. */
 export interface CachedFiles {
-  readonly files: readonly LocalFile[]
+  readonly files: readonly HashedFile[]
   /** the hub's commit */
   readonly revision?: string
   /** the URL below which anyone can get them */

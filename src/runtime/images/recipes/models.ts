@@ -9,7 +9,7 @@ import { suspiciousSymlinkTarget, symlinkRedirectError } from '../../../fs/symli
 import type { Origins } from '../../../model/asset.ts'
 import { errorMessage, NightshiftError } from '../../../model/errors.ts'
 import { isHidden } from '../../../model/paths.ts'
-import { describeLocalFiles, type LocalFile } from '../../../storage/pieces/local-files.ts'
+import { describeLocalFiles, type HashedFile } from '../../../storage/pieces/local-files.ts'
 import { MODELS_DIR } from '../models-layer.ts'
 import type { BuildControl } from './debian.ts'
 import type { ModelCache } from './model-cache.ts'
@@ -20,7 +20,7 @@ export const MODEL_VARIABLES = [`HF_HUB_CACHE=/${MODELS_DIR}`, 'HF_HUB_OFFLINE=1
 
 /** The content of an image's /models. */
 export interface ImageModels {
-  readonly files: readonly LocalFile[]
+  readonly files: readonly HashedFile[]
   readonly origins: Origins
 }
 
@@ -74,7 +74,7 @@ async function filesOf(model: ModelPart, dir: string, { cache, cacheDir, signal,
 }
 
 /** A short text as a file of the cache. */
-async function textFile(path: string, text: string, cacheDir: string): Promise<LocalFile> {
+async function textFile(path: string, text: string, cacheDir: string): Promise<HashedFile> {
   const sha256 = hash('sha256', text)
   const hostPath = join(cacheDir, 'texts', sha256)
   await mkdir(dirname(hostPath), { recursive: true, mode: 0o700 })
