@@ -136,8 +136,7 @@ describe.each([
 
   it.each([
     [421, endless(421), ''],
-    // an empty response is asked for again
-    [205, WHOLE, 'a'],
+    [205, WHOLE, ''],
     [302, WHOLE, 'a']
   ])('leaks no connection when unread, with status %i', async (status, later, content) => {
     let asked = 0

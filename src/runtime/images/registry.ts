@@ -390,7 +390,7 @@ async function* resuming(
       return
     } catch (error) {
       const isLost = error instanceof NightshiftError && error.code === 'NS_E_UNREACHABLE'
-      if (!isLost || ++failures >= MAX_BLOB_TRIES || requests >= MAX_RESUMPTIONS) throw error
+      if (!isLost || offset === 0 || ++failures >= MAX_BLOB_TRIES || requests >= MAX_RESUMPTIONS) throw error
       await sleep(backoff(BLOB_BACKOFF, failures, Math.random()), undefined, { signal })
     }
   }
