@@ -23,7 +23,7 @@ describe.runIf(process.getuid?.() === 0 && BUSYBOX !== undefined)('assets on a v
   let hub: PublicHub
 
   const startLab = async (): Promise<void> => {
-    machines.start('exec nightshift coordinator >>coordinator.log 2>&1')
+    machines.start(`${hub.env}; exec nightshift coordinator >>coordinator.log 2>&1`)
     await until(async () => (await machines.run('nightshift node list')).code === 0)
   }
   const makeModel = async (dir: string): Promise<void> => {
