@@ -64,6 +64,10 @@ export interface Chunk {
   audit?: 'any' | 'trusted'
   /** its further runs get a process of their own */
   runsCold?: true
+  /** the worker that checks its own warm result with such a run, because no other machine can */
+  coldRunBy?: string
+  /** its warm results agreed, and it runs cold only as a sample */
+  isColdCheck?: true
   /** verifiers drawn since the first reveal, in order; see verification/collusion/ */
   drawn?: readonly string[]
   /** fewer than half the hosts were available at one of these draws */
@@ -417,8 +421,18 @@ export interface WorkerTally {
   contradictedBy?: Set<string>
   /** why the app failed on a chunk that others can run */
   failsAlone?: Reason
-  /** one of its warm results was wrong */
+  /** one of its warm results was rejected */
   runsCold?: true
+  /** that result was certainly wrong */
+  blamesState?: true
+  /** its results that count for their chunks */
+  accepted: number
+}
+
+/** What a host has been paid for warm results that nothing has proved honest. */
+export interface WarmClaimant {
+  readonly workers: Set<string>
+  paid: number
 }
 
 /** A worker's expired leases in one job since its last result. */
@@ -506,6 +520,10 @@ export interface Job {
 export interface LiveState {
   /** workers whose tasks wait for the job's image or assets */
   downloaders?: Set<string>
+  /** when each of them last reported more bytes */
+  fetchedAt?: BoundedMap<string, number>
+  /** by host */
+  warmClaimants?: Map<string, WarmClaimant>
   /** the app class whose assets each worker has said that it holds */
   assetHolders?: BoundedMap<string, string>
   // market

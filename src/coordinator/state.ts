@@ -94,6 +94,8 @@ export interface BackPayClaim {
   readonly files: readonly FileRef[]
   /** the files of the accepted result */
   readonly accepted: readonly FileRef[]
+  /** leftover state may explain it, and it has no files; see billing/warm-claims.ts */
+  readonly isWarm?: true
   /** set while it waits to be checked under this job's rules, with these changes */
   readonly rules?: { readonly jobId: string; readonly settings?: JobSettings } | undefined
 }

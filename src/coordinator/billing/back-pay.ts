@@ -2,7 +2,7 @@ import { available, escrowAccount, peerAccount } from '../../ledger/accounts.ts'
 import { payFor } from '../../market/pricing.ts'
 import type { FileRef } from '../../model/files.ts'
 import type { JobSettings } from '../../model/job.ts'
-import { jobEnded } from '../../model/states.ts'
+import { jobEnded, jobFinal } from '../../model/states.ts'
 import { attemptKey } from '../../model/task.ts'
 import { GIB } from '../../model/units.ts'
 import { agreedFiles, holdersOf, hostOf, type RevealedAttempt } from '../attempt.ts'
@@ -33,16 +33,21 @@ export function recordClaim(turn: Turn, found: AttemptContext<RevealedAttempt>, 
   const accepted = agreedFiles(holdersOf(chunk, acceptedValue))
   // a direct job keeps no results here
   if (files === undefined || accepted === undefined || job.record.direct !== undefined) return
-  if (!billingOf(attempt).usesEscrow) return
-  const ms = donatedMs(job, attempt)
-  const { worker, holdId } = attempt
-  const pay = payFor(termsOf(attempt), ms)
-  const claim = { attempt: idOf(found), worker, host: hostOf(attempt), holdId, pay, ms, at: turn.now, files, accepted }
-  if (pay > 0n && fitsQuota(turn.state, claim)) save(turn, claim)
+  const claim = { ...claimFor(turn, found), files, accepted }
+  if (claim.pay > 0n && fitsQuota(turn.state, claim)) saveClaim(turn, claim)
 }
 
-function fitsQuota({ claims }: CoordinatorState, claim: BackPayClaim): boolean {
-  const all = [...claims.values(), claim]
+/** A claim without files. Its pay is 0 for a run that costs nothing. */
+export function claimFor({ now }: Turn, found: AttemptContext<RevealedAttempt>): BackPayClaim {
+  const { job, attempt } = found
+  const { worker, holdId } = attempt
+  const ms = donatedMs(job, attempt)
+  const pay = billingOf(attempt).usesEscrow ? payFor(termsOf(attempt), ms) : 0n
+  return { attempt: idOf(found), worker, host: hostOf(attempt), holdId, pay, ms, at: now, files: [], accepted: [] }
+}
+
+function fitsQuota(state: CoordinatorState, claim: BackPayClaim): boolean {
+  const all = [...comparableClaims(state), claim]
   const bytes = all.flatMap(filesOfClaim).reduce((sum, { size }) => sum + size, 0)
   return (
     all.length <= MAX_CLAIMS.inAll &&
@@ -56,7 +61,11 @@ export function filesOfClaim({ files, accepted }: BackPayClaim): readonly FileRe
   return [...files, ...accepted]
 }
 
-function save(turn: Turn, claim: BackPayClaim): void {
+function comparableClaims({ claims }: CoordinatorState): readonly BackPayClaim[] {
+  return [...claims.values()].filter(({ isWarm }) => isWarm !== true)
+}
+
+export function saveClaim(turn: Turn, claim: BackPayClaim): void {
   turn.state.claims.set(attemptKey(claim.attempt), claim)
   turn.write(BACK_PAY.put(attemptKey(claim.attempt), claim))
 }
@@ -66,8 +75,8 @@ function remove(turn: Turn, { attempt }: BackPayClaim): void {
   turn.write(BACK_PAY.delete(attemptKey(attempt)))
 }
 
-export function claimsOf({ claims }: CoordinatorState, { record }: Job): readonly BackPayClaim[] {
-  return [...claims.values()].filter(({ attempt }) => attempt.jobId === record.id)
+export function claimsOf(state: CoordinatorState, { record }: Job): readonly BackPayClaim[] {
+  return comparableClaims(state).filter(({ attempt }) => attempt.jobId === record.id)
 }
 
 /**
@@ -76,12 +85,12 @@ export function claimsOf({ claims }: CoordinatorState, { record }: Job): readonl
  */
 export function reviewClaims(turn: Turn, { record }: Job, settings?: JobSettings): void {
   const { name, description } = record.spec.app.manifest
-  for (const claim of [...turn.state.claims.values()]) {
+  for (const claim of comparableClaims(turn.state)) {
     const other = turn.state.jobs.get(claim.attempt.jobId)?.record
     const manifest = other?.spec.app.manifest
     // all jobs of `map` have one name, and their command as the description
     if (other?.user !== record.user || manifest?.name !== name || manifest.description !== description) continue
-    save(turn, { ...claim, rules: { jobId: record.id, ...(settings === undefined ? {} : { settings }) } })
+    saveClaim(turn, { ...claim, rules: { jobId: record.id, ...(settings === undefined ? {} : { settings }) } })
   }
 }
 
@@ -91,7 +100,7 @@ export function advanceClaims(turn: Turn): void {
   for (const claim of state.claims.values()) {
     const record = state.jobs.get(claim.attempt.jobId)?.record
     const hasExpired = record?.endedAt !== undefined && turn.ageOf(record.endedAt) >= CLAIM_MS
-    if (record === undefined || hasExpired) remove(turn, claim)
+    if (record === undefined || hasExpired || (claim.isWarm === true && jobFinal(record))) remove(turn, claim)
   }
   if (state.checkedClaim !== undefined) return
   state.checkedClaim = state.claims.values().find(({ rules }) => rules !== undefined)
@@ -105,14 +114,14 @@ export function onClaimChecked(turn: Turn, { agrees, text }: ClaimChecked): void
   const claim = checked && state.claims.get(attemptKey(checked.attempt))
   const job = state.jobs.get(claim?.attempt.jobId ?? '')
   if (claim === undefined || job === undefined) return
-  if (agrees && fundsOf(turn, job) >= claim.pay) return pay(turn, job, claim)
+  if (agrees && fundsOf(turn, job) >= claim.pay) return payClaim(turn, job, claim)
   const why = agrees ? "the job's budget or the account does not cover it" : text
   if (why !== undefined) turn.warn(`a rejected result was not paid: ${why}`, { ...claim.attempt, worker: claim.worker })
   // otherwise newer rules have come meanwhile
-  if (claim === checked) save(turn, { ...claim, rules: undefined })
+  if (claim === checked) saveClaim(turn, { ...claim, rules: undefined })
 }
 
-function pay(turn: Turn, job: Job, claim: BackPayClaim): void {
+export function payClaim(turn: Turn, job: Job, claim: BackPayClaim): void {
   const { attempt, worker, holdId, pay: amount } = claim
   const escrow = escrowAccount(attempt.jobId)
   const ref = { job: attempt.jobId, chunk: attempt.chunk, epoch: attempt.epoch, note: 'back pay' }

@@ -7,11 +7,13 @@ import type { Job } from '../job-state.ts'
 import { assetsOf } from '../scheduling/task.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
+import { BoundedMap } from '../../util/bounded-map.ts'
 
 /** A worker that has gone silent is not shown as fetching. */
 const STALE_MS = 15_000
 /** Bounds the notifications that a worker can cause. */
 const MIN_INTERVAL_MS = 500
+const MAX_DOWNLOADERS = 4096
 const NEW_RATE_WEIGHT = 1 / 2
 
 /** Notes what a worker's tasks wait for. Only its counts are believed: names and sizes are the job's own. */
@@ -27,6 +29,8 @@ export function recordDownloads(turn: Turn, worker: WorkerView, { downloads }: H
     if (job === undefined || download === undefined) return []
     ;(job.live.downloaders ??= new Set()).add(worker.peer)
     const last = before?.list.find(({ jobId, id }) => jobId === report.jobId && id === report.id)
+    if (download.bytes > (last?.bytes ?? Infinity))
+      (job.live.fetchedAt ??= new BoundedMap(MAX_DOWNLOADERS)).set(worker.peer, now)
     return [{ ...download, jobId: report.jobId, id: report.id, bytesPerSecond: rateOf(last, download, elapsedMs) }]
   })
   worker.downloads = list.length === 0 ? undefined : { at: now, list }

@@ -5,6 +5,7 @@ import type { CoordinatorState, WorkerView } from '../state.ts'
 import { fitsClassOf } from '../verification/comparability.ts'
 import { isAuthoritative } from '../verification/attempt-policy.ts'
 import { poolFact } from './pool-scans.ts'
+import { awaitsOwnColdRun } from '../verification/warm-runs.ts'
 
 /**
  * Whether the worker may lease this chunk now: it has not run it, no worker on its host holds or failed it, its
@@ -12,9 +13,10 @@ import { poolFact } from './pool-scans.ts'
  */
 export function mayRun(job: Job, chunk: Chunk, worker: WorkerView, now: number): boolean {
   const { peer, network } = worker
+  if ((chunk.retryAtMs ?? 0) > now || chunk.excluded.includes(peer)) return false
+  const warm = awaitsOwnColdRun(chunk)
+  if (warm !== undefined) return peer === warm.worker && attemptsWanted(chunk) > 0
   return (
-    (chunk.retryAtMs ?? 0) <= now &&
-    !chunk.excluded.includes(peer) &&
     fitsClassOf(job, chunk, worker) &&
     !chunk.attempts.some(
       attempt =>
@@ -66,6 +68,6 @@ export function canBeTaken(state: CoordinatorState, job: Job, chunk: Chunk): boo
 export function attemptsWanted(chunk: Chunk): number {
   if ((chunk.state !== 'PENDING' && chunk.state !== 'ACTIVE') || chunk.audit === 'trusted') return 0
   const open = openAttempts(chunk)
-  if (open.some(isAuthoritative)) return 0
+  if (open.some(isAuthoritative) && awaitsOwnColdRun(chunk) === undefined) return 0
   return Math.max(0, chunk.quorum - open.length)
 }

@@ -7,7 +7,6 @@ import {
   withMeasurement
 } from '../../market/estimate.ts'
 import { chunkPrice } from '../../market/pricing.ts'
-import { imageBytes } from '../../model/machine.ts'
 import { COALITION, independentAmong } from '../verification/collusion/hosts.ts'
 import { plannedReplicas } from '../verification/policy.ts'
 import { type Attempt, hostOf } from '../attempt.ts'
@@ -15,8 +14,7 @@ import type { Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { isOwnOrAllowlisted, reputationOf } from '../verification/trust.ts'
-import { assetBytes } from '../../model/asset.ts'
-import { assetsOf } from './task.ts'
+import { downloadBytes } from './task.ts'
 
 /** Samples needed before measurements replace the submitter's estimate. */
 export const MIN_DURATION_SAMPLES = 5
@@ -125,9 +123,8 @@ export function estimateOf(state: CoordinatorState, job: Job, worker: WorkerView
 /** Of the job's image and assets, as far as it is known that the worker lacks them. */
 function bytesToFetch({ record: { spec }, appClass, live }: Job, worker: WorkerView): number {
   if (worker.warm.has(appClass)) return 0
-  const image = spec.images?.[spec.app.hash]
-  const hasAssets = live.assetHolders?.get(worker.peer) === appClass
-  return (image === undefined ? 0 : imageBytes(image)) + (hasAssets ? 0 : assetBytes(assetsOf(spec.app, spec.images)))
+  const { image, assets } = downloadBytes(spec)
+  return live.assetHolders?.get(worker.peer) === appClass ? image : image + assets
 }
 
 /** V of the score: the value of a millisecond of waiting, units. It is the same for every bid of a job. */

@@ -1,6 +1,5 @@
 import { REOPEN_MS } from '../../market/auction.ts'
 import { MAX_REPORTED_JOBS } from '../../model/job-progress.ts'
-import { imageBytes } from '../../model/machine.ts'
 import { OWNER_CODES, type Reason, reason, type ReasonCode } from '../../model/reasons.ts'
 import { attemptIsLive } from '../../model/states.ts'
 import { type AttemptId, attemptKey, parseAttempt } from '../../model/task.ts'
@@ -28,10 +27,9 @@ import { excuseAbsence, isAbsent, lastSeenAt, mayStayOvernight, patienceMs } fro
 import { adopt, findLapsed } from './adoption.ts'
 import { estimatedMs } from './estimates.ts'
 import { hasFreshChunk, isAtParallelLimit, measuredRuns } from './work-left.ts'
-import { assetsOf, specOfRevision } from './task.ts'
+import { downloadBytes, specOfRevision } from './task.ts'
 import { giveUpIfFatal, noteLostMachine } from './lost-machines.ts'
 import type { CoordinatorEvent } from '../events.ts'
-import { assetBytes } from '../../model/asset.ts'
 
 /** A worker is absent after this long without a heartbeat; see absence.ts. */
 export const LEASE_TTL_MS = 10_000
@@ -272,19 +270,23 @@ function expiryReason({ state, now }: Turn, attempt: Attempt): Reason {
   return reason('LEASE_EXPIRED', `${attempt.pausedAt === undefined ? 'no heartbeat' : 'paused'} for ${seconds} s`)
 }
 
+/** 0.2 Mbit/s. A worker that only claims to fetch cannot hold a lease for longer than such a download takes. */
+const SLOWEST_BYTES_PER_MS = 25
+/** The time to unpack an image, and to read assets that are there already. */
+const PREPARED_BYTES_PER_MS = 1000
+
 /** Whether the task and those queued ahead must have hit their timeouts. Bounds renewal by heartbeats. */
-function isOverdue({ state, now }: Turn, { record }: Job, attempt: Attempt): boolean {
+function isOverdue({ state, now }: Turn, { record, live }: Job, attempt: Attempt): boolean {
   if (attempt.state === 'COMMITTED') return false
-  const image = record.spec.images?.[record.spec.app.hash]
-  const assets = assetsOf(record.spec.app, record.spec.images)
-  // allow one second per megabyte for the transfer
-  const imageMs = ((image === undefined ? 0 : imageBytes(image)) + assetBytes(assets)) / 1000
+  const { image, assets } = downloadBytes(record.spec)
+  const bytes = image + assets
   // messages sent during the coordinator's downtime have yet to arrive
   const timeoutMs = specOfRevision(record.spec, attempt.revision).config.taskTimeout * 1000
   const { leasedAt, awayMs = 0, lostMs = 0 } = attempt
   const repeatedMs = isAuthoritative(attempt) ? lostMs : Math.min(lostMs, timeoutMs)
-  const since = Math.max(leasedAt + awayMs + repeatedMs, state.responsiveSince)
-  const lateMs = now - since - timeoutMs - 60_000 - imageMs
+  const fetchedAt = Math.min(live.fetchedAt?.get(attempt.worker) ?? 0, leasedAt + bytes / SLOWEST_BYTES_PER_MS)
+  const since = Math.max(leasedAt + awayMs + repeatedMs, state.responsiveSince, fetchedAt)
+  const lateMs = now - since - timeoutMs - 60_000 - bytes / PREPARED_BYTES_PER_MS
   if (lateMs <= 0 || attempt.ahead === 0) return lateMs > 0
   // the leases ahead may belong to other jobs
   const settings = [...state.unfinishedJobs].flatMap(({ record: { spec } }) => [spec.config, ...(spec.revisions ?? [])])

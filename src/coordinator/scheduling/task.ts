@@ -16,7 +16,8 @@ import { type AttemptContext, type Chunk, idOf, type Job } from '../job-state.ts
 import type { Reason } from '../../model/reasons.ts'
 import { textHash } from '../../verification/sealed-file.ts'
 import type { Attempt } from '../attempt.ts'
-import { IMAGE_MODELS_SLOT, type PinnedAssets } from '../../model/asset.ts'
+import { imageBytes } from '../../model/machine.ts'
+import { assetBytes, IMAGE_MODELS_SLOT, type PinnedAssets } from '../../model/asset.ts'
 
 /** A block's container or host settings; empty for other platforms. */
 export function platformSettingsOf(
@@ -48,6 +49,12 @@ export function platformSettingsOf(
 export function assetsOf({ assets, hash }: Block, images: JobSpec['images']): PinnedAssets | undefined {
   const models = images?.[hash]?.models
   return models === undefined ? assets : { ...assets, [IMAGE_MODELS_SLOT]: models }
+}
+
+/** What a worker that has nothing fetches before the app's first task. */
+export function downloadBytes({ app, images }: JobSpec): { readonly image: number; readonly assets: number } {
+  const image = images?.[app.hash]
+  return { image: image === undefined ? 0 : imageBytes(image), assets: assetBytes(assetsOf(app, images)) }
 }
 
 function hostTaskOf({ platform_config: config, device_requirements: { min_cpu: cores } }: Manifest): HostTask {

@@ -4,7 +4,7 @@ import type { Job, WorkerTally } from '../job-state.ts'
 const MIN_INCIDENTS = 3
 
 export function tallyOf({ live: { tallies } }: Job, worker: string): WorkerTally {
-  return tallies.getOrInsertComputed(worker, () => ({ results: 0, agreed: 0, differed: 0, failed: 0 }))
+  return tallies.getOrInsertComputed(worker, () => ({ results: 0, accepted: 0, agreed: 0, differed: 0, failed: 0 }))
 }
 
 export function mostlyDiffers(tally: WorkerTally | undefined): boolean {

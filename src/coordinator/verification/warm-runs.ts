@@ -1,7 +1,7 @@
 // A warm process handles many chunks, so its results can depend on the earlier ones. The right result of a chunk is
 // that of a cold run. See docs/verification.md.
 import { isWarmApp } from '../../model/block.ts'
-import { type Attempt, resultsDiffer } from '../attempt.ts'
+import { type Attempt, openAttempts, resultsDiffer } from '../attempt.ts'
 import type { Chunk, Job } from '../job-state.ts'
 import { isAuthoritative } from './attempt-policy.ts'
 
@@ -21,6 +21,14 @@ export function isWarmRun(attempt: Attempt): boolean {
 /** True if a result with these supporters must be computed again once its app is known to keep state. */
 export function restsOnWarmRun(supporters: readonly Attempt[]): boolean {
   return supporters.some(isWarmRun) && !supporters.some(run => isAuthoritative(run) && !isWarmRun(run))
+}
+
+/** The warm result whose own worker is to run the chunk again, cold. Only a trusted one does so more than once. */
+export function awaitsOwnColdRun(chunk: Chunk): Attempt | undefined {
+  if (chunk.coldRunBy === undefined) return undefined
+  const runs = openAttempts(chunk).filter(({ worker }) => worker === chunk.coldRunBy)
+  const warm = runs.find(isWarmRun)
+  return warm !== undefined && (isAuthoritative(warm) || runs.length === 1) ? warm : undefined
 }
 
 export function runsWarm({ record }: Job): boolean {

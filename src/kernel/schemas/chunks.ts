@@ -155,6 +155,8 @@ export const storedChunk = object({
   quorum: number,
   disputed: optional(boolean),
   audit: auditor,
+  coldRunBy: optional(text),
+  isColdCheck: flag,
   runsCold: flag,
   drawn: peers,
   wasDrawnAmongFew: flag,

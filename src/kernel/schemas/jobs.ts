@@ -286,6 +286,7 @@ export const JOB_SCHEMAS = {
     at: number,
     files,
     accepted: files,
+    isWarm: flag,
     rules: optional(object({ jobId: text, settings: optional(opaque) }))
   }),
   'own-work': object({ worker: text, units }),

@@ -9,6 +9,8 @@ import { SimulatedNetwork, type SimulatedRun } from '../network.ts'
 import { readReceipt, receiptOf } from '../receipt.ts'
 import type { WorkerBehaviour } from '../simulated-worker.ts'
 import type { Leftover } from '../warm-processes.ts'
+import { isPaid } from '../../../src/coordinator/attempt.ts'
+import { storedChunks } from '../lab/pool.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const HONEST = { taskMs: 300, slots: 1 }
@@ -52,7 +54,22 @@ function run({ honest = 3, others = {}, config, manifest, areProven, chunks = 20
   expect([record.state, net.wrong(ID)]).toEqual(['COMPLETED', []])
   expect(net.coordinator.incidents.filter(({ worker }) => names.includes(worker))).toEqual([])
   const coldRuns = runs.filter(({ worker, isWarm }) => names.includes(worker) && !isWarm)
+  expect(unpaidResults(net, names)).toBe(0)
   return { net, record, names, coldRuns }
+}
+
+/** Results that were judged and set aside, less those that were paid afterwards. All runs cost the same. */
+function unpaidResults(net: SimulatedNetwork, workers: readonly string[]): number {
+  const attempts = storedChunks(net, ID)
+    .flatMap(chunk => chunk.attempts)
+    .filter(({ worker }) => workers.includes(worker))
+  const paid = attempts.filter(isPaid)
+  const judged = attempts.filter(
+    attempt => attempt.result !== undefined && !('reason' in attempt && attempt.reason.code === 'SUPERSEDED')
+  )
+  const earned = workers.reduce((sum, name) => sum + net.earned(name), 0n)
+  const paidLater = Number(earned - paid.reduce((sum, { price }) => sum + price, 0n)) / Number(paid[0]?.price ?? 1n)
+  return judged.length - paid.length - Math.round(paidLater)
 }
 
 describe.each(Object.entries(LEFTOVERS))('an app whose results depend on %s', (_, leftover) => {
@@ -77,6 +94,7 @@ describe.each(Object.entries(LEFTOVERS))('an app whose results depend on %s', (_
   })
 
   it.each<[string, Scenario]>([
+    ['two new volunteers', { honest: 2, config: { replicas: 2 } }],
     ['four new volunteers', { honest: 4, config: EVERY_RESULT }],
     ['ten new volunteers', { honest: 10, config: EVERY_RESULT }],
     ['ten sampled volunteers', { honest: 10, areProven: true, chunks: 120 }]
@@ -86,10 +104,41 @@ describe.each(Object.entries(LEFTOVERS))('an app whose results depend on %s', (_
   })
 })
 
-it('finds state that shows only after more chunks than are replayed', () => {
+describe('state that shows only after more chunks than are replayed', () => {
   const leftover: Leftover = ({ length }) => (length > 40 ? 'full' : undefined)
-  const { record } = run({ honest: 2, areProven: true, config: EVERY_RESULT, chunks: 150, leftover })
-  expect(record).toMatchObject({ leftoverState: {}, strikes: 0 })
+
+  it.each<[string, Scenario]>([
+    ['two volunteers', { honest: 2, chunks: 150 }],
+    ['one volunteer, shortly before the end', { honest: 1, chunks: 60 }],
+    ['ten volunteers, shortly before the end', { honest: 10, chunks: 240 }],
+    ['volunteers whose app the coordinator cannot run', { honest: 6, chunks: 160, platforms: NO_REFERENCE }],
+    ['the coordinator alone', { honest: 0, chunks: 60, config: { trust: 'local' } }]
+  ])('is found, and wrongs nobody: %s', (_, scenario) => {
+    const { record } = run({ areProven: true, config: EVERY_RESULT, leftover, ...scenario })
+    expect(record).toMatchObject({ leftoverState: {}, strikes: 0 })
+  })
+})
+
+describe('a trusted worker whose app the coordinator cannot run', () => {
+  const TRUSTED = { honest: 2, trusted: ['w0', 'w1'], platforms: NO_REFERENCE }
+
+  it.each(Object.entries(LEFTOVERS))('finds that results depend on %s', (_, leftover) => {
+    expect(run({ ...TRUSTED, leftover }).record.leftoverState).toMatchObject({ isProved: true })
+  })
+
+  it('stays warm, but for a first and a last check, if the app keeps no state', () => {
+    const { record, coldRuns } = run(TRUSTED)
+    expect([record.leftoverState, coldRuns.length]).toEqual([undefined, 2])
+  })
+
+  it('stays warm if the app is not deterministic', () => {
+    const net = new SimulatedNetwork(1, { trusted: ['w'], platforms: NO_REFERENCE, erratic: () => true })
+    net.addWorker('w', HONEST)
+    net.submit(simulatedJob(ID, { replicas: undefined }, undefined, { platform_config: { warm: true } }), 20)
+    net.run(600_000)
+    const { state, leftoverState, strikes } = findJob(net.coordinator, ID).record
+    expect([state, leftoverState, strikes]).toEqual(['COMPLETED', undefined, 0])
+  })
 })
 
 it('does not take a non-deterministic app for one with state', () => {
@@ -118,6 +167,14 @@ describe('a forger beside an app without state', () => {
     const forger = { ...FORGER, blamesState: true }
     const { net, record } = run({ honest: 7, others: { forger }, config: EVERY_RESULT, platforms, chunks: 100 })
     expect([record.leftoverState, net.earned('forger')]).toEqual([undefined, 0n])
+  })
+
+  it('is paid for at most one blamed result in four right ones', () => {
+    const forger = { ...FORGER, blamesState: true, lies: ({ ran }: { ran: number }) => ran > 40 }
+    const { net, record } = run({ honest: 7, others: { forger }, config: EVERY_RESULT, chunks: 300 })
+    const backPay = record.backPay ?? 0n
+    expect(backPay).toBeGreaterThan(0n)
+    expect(Number(backPay) / Number(net.earned('forger') - backPay)).toBeLessThan(0.4)
   })
 
   it('can blame state only until it is first caught', () => {

@@ -36,7 +36,14 @@ import { decideAuditedResult, decideChunk, decideLateResults, workersOftenDiffer
 import { markNondeterministic } from './nondeterminism.ts'
 import { askForReveal, askForReveals } from './reveal-requests.ts'
 import { undoDecision } from './unpaid-results.ts'
-import { goCold, noteBlamedState, runCold, withdrawWarmResults } from './leftover-state.ts'
+import {
+  goCold,
+  judgeWithdrawnResults,
+  noteBlamedState,
+  noteDoubtedWarmResult,
+  runCold,
+  withdrawWarmResults
+} from './leftover-state.ts'
 import { isWarmApp } from '../../../model/block.ts'
 import { isWarmRun } from '../warm-runs.ts'
 import { demoteWorker, giveUpChunk, rejectByChecker, rejectWrongResult } from './strikes.ts'
@@ -157,6 +164,7 @@ function acceptValue(turn: Turn, job: Job, chunk: Chunk, plan: PlanOf<'accept'>)
   noteComparison(turn, job, plan)
   for (const { attempt, fault } of plan.wrong) rejectWrongResult(turn, { job, chunk, attempt }, plan.value, fault)
   noteWrongResults(turn, job, chunk, plan.wrong, plan.value)
+  if (chunk.runsCold === true) judgeWithdrawnResults(turn, job, chunk, plan.value)
   chunk.value = plan.value
   chunk.risk = plan.risk
   setChunkState(job, chunk, 'VERIFIED')
@@ -170,6 +178,7 @@ function acceptValue(turn: Turn, job: Job, chunk: Chunk, plan: PlanOf<'accept'>)
 function noteWrongResults(turn: Turn, job: Job, chunk: Chunk, wrong: PlanOf<'accept'>['wrong'], value: string): void {
   for (const { attempt, fault } of wrong) {
     if (fault === 'leftover-state') noteBlamedState(turn, { job, chunk, attempt })
+    else if (fault === 'unclear' && isWarmRun(attempt)) noteDoubtedWarmResult(turn, { job, chunk, attempt })
     else if (
       (fault === 'own-machine' || fault === 'app') &&
       isOwnMachineWrong(turn.state, { job, chunk, attempt }, value)

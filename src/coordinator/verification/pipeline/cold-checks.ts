@@ -18,14 +18,16 @@ import { maxColluders, referenceFailures } from '../collusion/unable-hosts.ts'
 import { chunkNumericClass, isVerifiable } from '../comparability.ts'
 import { canRunReference } from '../local-checks.ts'
 import { fixedReplicas } from '../policy.ts'
-import { isWarmRun } from '../warm-runs.ts'
+import { awaitsOwnColdRun, isWarmRun } from '../warm-runs.ts'
 import { referenceResult } from './repeat-runs.ts'
+import { verdictAbout } from './checker-verdicts.ts'
+import { isNearMiss } from './honest-differences.ts'
 
 export type WarmPlan =
   /** these warm results no longer count */
   | { readonly kind: 'withdraw'; readonly attempts: readonly RevealedAttempt[] }
-  /** the chunk gets a cold run; `isRoutine` if nothing has differed */
-  | { readonly kind: 'run-cold'; readonly isHere: boolean; readonly isRoutine: boolean }
+  /** the chunk gets a cold run; `isRoutine` if nothing has differed; `by` a worker that has run it warm */
+  | { readonly kind: 'run-cold'; readonly isHere: boolean; readonly isRoutine: boolean; readonly by?: string }
   /** `isProved`: the evidence cannot be the work of a coalition */
   | { readonly kind: 'go-cold'; readonly isProved: boolean }
 
@@ -58,11 +60,48 @@ export function seekColdRun(
   const isRoutine = !differs && chunk.runsCold !== true
   if (isRoutine && !isColdCheckDue(job, chunk)) return awaitsColdCheck(job) ? WAIT : undefined
   if (isHere) return chunk.audit === 'trusted' && !isRoutine ? WAIT : { kind: 'run-cold', isHere, isRoutine }
-  if (holders.some(isAuthoritative)) return undefined
+  const trusted = holders.find(isAuthoritative)
+  if (trusted !== undefined) return seekOwnColdRun(state, job, chunk, trusted, isRoutine)
   if (chunk.attempts.some(({ state }) => attemptIsLive(state)))
     return isRoutine ? undefined : { kind: 'ask-for-reveals' }
-  if (!isAnyHostLeft(state, job, chunk)) return differs ? goCold(state, job, chunk) : undefined
-  return attemptsWanted(chunk) > 0 && !isRoutine ? WAIT : { kind: 'run-cold', isHere, isRoutine }
+  if (isAnyHostLeft(state, job, chunk))
+    return attemptsWanted(chunk) > 0 && !isRoutine ? WAIT : { kind: 'run-cold', isHere, isRoutine }
+  if (differs) return goCold(state, job, chunk)
+  const by = holders.find(({ worker }) => canRunAgain(state, job, chunk, worker))?.worker
+  return by === undefined || by === chunk.coldRunBy ? undefined : { kind: 'run-cold', isHere, isRoutine, by }
+}
+
+function canRunAgain(state: CoordinatorState, job: Job, chunk: Chunk, worker: string): boolean {
+  return (
+    !chunk.excluded.includes(worker) &&
+    participants(state, job).some(({ peer, connected }) => peer === worker && connected)
+  )
+}
+
+/**
+ * A trusted warm result is checked on its own machine, since another could differ for other reasons. If that cold run
+ * differs, a second one tells state from an app that is not deterministic.
+ */
+function seekOwnColdRun(
+  state: CoordinatorState,
+  job: Job,
+  chunk: Chunk,
+  warm: RevealedAttempt,
+  isRoutine: boolean
+): WarmPlan | Waiting | undefined {
+  const [first, second] = attemptsIn(chunk, 'REVEALED').filter(run => run.worker === warm.worker && !isWarmRun(run))
+  if (first !== undefined && isNearMiss(verdictAbout(job, chunk, first, warm.result.value)))
+    return { kind: 'withdraw', attempts: [warm] }
+  if (first !== undefined && second !== undefined)
+    return countedValue(first) === countedValue(second)
+      ? { kind: 'go-cold', isProved: true }
+      : { kind: 'withdraw', attempts: [warm, second] }
+  if (chunk.attempts.some(({ state }) => attemptIsLive(state)))
+    return isRoutine ? undefined : { kind: 'ask-for-reveals' }
+  if (!canRunAgain(state, job, chunk, warm.worker))
+    return first === undefined ? undefined : { kind: 'go-cold', isProved: true }
+  const isAsked = chunk.coldRunBy === warm.worker && attemptsWanted(chunk) > 0
+  return isAsked ? WAIT : { kind: 'run-cold', isHere: false, isRoutine, by: warm.worker }
 }
 
 /** Warm results differ, and no further run can settle that. The chunk would otherwise wait for ever, or fail. */
@@ -95,15 +134,26 @@ function isAnyHostLeft(state: CoordinatorState, job: Job, chunk: Chunk): boolean
 const COLD_CHECK_GROWTH = 64
 
 /** Warm runs with the same history agree on the same wrong result, so their agreement shows nothing about state. */
-function isColdCheckDue({ record: { spec, coldCheck, verified } }: Job, chunk: Chunk): boolean {
+function isColdCheckDue(job: Job, chunk: Chunk): boolean {
+  const { spec, coldCheck, verified } = job.record
   if ((chunk.app ?? 0) !== currentAppIndex(spec)) return false
   if (coldCheck?.app !== spec.app.hash) return true
+  if (isNearEnd(job, verified) && !isNearEnd(job, coldCheck.verified)) return true
   return verified >= COLD_CHECK_GROWTH * (coldCheck.verified < COLD_CHECK_GROWTH ? 1 : coldCheck.verified)
+}
+
+/** The last cold check starts with this share of the chunks left, so that it rarely delays the end. */
+const LAST_CHECK_SHARE = 1 / 32
+
+function isNearEnd({ record: { chunkCount, failed, open }, task }: Job, verified: number): boolean {
+  const isCountKnown = open === undefined ? task !== undefined : open.isClosed
+  return isCountKnown && chunkCount - failed - verified <= Math.ceil(chunkCount * LAST_CHECK_SHARE)
 }
 
 /** Results that steer the job's owner are acted on at once, so it is too late to revoke them. */
 function awaitsColdCheck({ record: { coldCheck, open, spec }, chunks }: Job): boolean {
   const checked = chunks[coldCheck?.chunk ?? -1]
-  const isUnderWay = checked?.state === 'ACTIVE' && checked.audit === 'trusted'
+  const isUnderWay =
+    checked?.state === 'ACTIVE' && (checked.audit === 'trusted' || awaitsOwnColdRun(checked) !== undefined)
   return isUnderWay && (open !== undefined || spec.config.until !== undefined)
 }

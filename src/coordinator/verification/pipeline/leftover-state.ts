@@ -21,6 +21,9 @@ import { maxColluders } from '../collusion/unable-hosts.ts'
 import type { WarmPlan } from './cold-checks.ts'
 import { doubtPaidResults } from './paid-results.ts'
 import { undoDecision } from './unpaid-results.ts'
+import { payRightResult, payWarmClaims, recordWarmClaim } from '../../billing/warm-claims.ts'
+import { provedNondeterministic } from '../comparability.ts'
+import { mayStemFromState } from './repeat-runs.ts'
 
 const WITHDRAWN = reason('NOT_DETERMINISTIC', 'it came from a warm process, and the chunk needs a cold run')
 
@@ -28,11 +31,15 @@ export function runCold(
   turn: Turn,
   job: Job,
   chunk: Chunk,
-  { isHere, isRoutine }: Extract<WarmPlan, { kind: 'run-cold' }>
+  { isHere, isRoutine, by }: Extract<WarmPlan, { kind: 'run-cold' }>
 ): void {
   const { record } = job
-  if (isRoutine) record.coldCheck = { app: record.spec.app.hash, chunk: chunk.index, verified: record.verified }
+  if (isRoutine) {
+    record.coldCheck = { app: record.spec.app.hash, chunk: chunk.index, verified: record.verified }
+    chunk.isColdCheck = true
+  }
   chunk.runsCold = true
+  if (by !== undefined) chunk.coldRunBy = by
   if (isHere) chunk.audit = 'trusted'
   else {
     chunk.quorum = openAttempts(chunk).length + 1
@@ -41,17 +48,18 @@ export function runCold(
   requeue(turn, job, chunk)
 }
 
-/** Sets warm results aside. Their workers are paid, unless a coalition could have staged the evidence against them. */
+/** Sets warm results aside. Their workers are paid, or get a claim if a coalition could have staged the evidence. */
 export function withdrawWarmResults(turn: Turn, job: Job, chunk: Chunk, attempts: readonly RevealedAttempt[]): void {
   const { leftoverState } = job.record
   for (const attempt of attempts) withdraw(turn, { job, chunk, attempt }, leftoverState?.isProved !== false)
+  payWarmClaims(turn, job)
   chunk.runsCold = true
   if (chunk.state === 'VERIFIED') return
-  // until the job goes cold, only reference runs are withdrawn
-  if (leftoverState === undefined) chunk.audit = 'trusted'
+  if (leftoverState === undefined && attempts.some(({ worker }) => worker === turn.state.self)) chunk.audit = 'trusted'
   else {
     chunk.disputed &&= resultsDiffer(chunk)
-    if (openAttempts(chunk).length === 0) {
+    if (openAttempts(chunk).length === 0 || chunk.coldRunBy !== undefined) {
+      delete chunk.coldRunBy
       chunk.quorum = firstQuorum(job)
       delete chunk.audit
     }
@@ -62,6 +70,7 @@ export function withdrawWarmResults(turn: Turn, job: Job, chunk: Chunk, attempts
 function withdraw(turn: Turn, found: AttemptContext<RevealedAttempt>, isPaid: boolean): void {
   const { job, attempt } = found
   if (attempt.worker !== turn.state.self) earnLeases(job, attempt.worker, LEASES_PER_RESULT)
+  if (!isPaid) recordWarmClaim(turn, found)
   if (attempt.worker === turn.state.self || !isPaid) return endAttempt(turn, found, 'RECALLED', WITHDRAWN)
   payAndRevoke(turn, found, WITHDRAWN)
   notifyAccepted(turn, found)
@@ -72,9 +81,12 @@ function withdraw(turn: Turn, found: AttemptContext<RevealedAttempt>, isPaid: bo
 /** The job goes on with one process for each chunk, and computes its warm results again. */
 export function goCold(turn: Turn, job: Job, shownBy: Chunk, isProved: boolean): void {
   const { record } = job
-  if (record.leftoverState !== undefined) return
-  record.leftoverState = { chunk: shownBy.index, isProved }
+  const before = record.leftoverState
+  if (before !== undefined && (before.isProved || !isProved)) return
+  record.leftoverState = { chunk: before?.chunk ?? shownBy.index, isProved }
   turn.saveJob(job)
+  payWarmClaims(turn, job)
+  if (before !== undefined) return
   turn.warn('warm results depend on earlier chunks, so the job goes on cold', { job: record.id, chunk: shownBy.index })
 }
 
@@ -96,15 +108,38 @@ export function withdrawUnpaidWarmResults(turn: Turn, job: Job): readonly Chunk[
 }
 
 /**
- * Notes a wrong result that leftover state could explain. Its worker runs cold from now on, and so has that excuse
- * only once. From an own machine or most hosts it shows that the app is at fault. More than 30 % of the hosts would
- * not be enough: a coalition needs only one honest machine's error for that.
+ * Notes a rejected warm result. Its worker runs cold from now on, and so has the excuse of state only once. If a routine
+ * cold check has overturned it, the results that were accepted on the same grounds may be wrong too.
+ */
+export function noteDoubtedWarmResult(turn: Turn, { job, chunk, attempt }: AttemptContext): void {
+  tallyOf(job, attempt.worker).runsCold = true
+  if (chunk.isColdCheck === true) goCold(turn, job, chunk, false)
+  payWarmClaims(turn, job)
+}
+
+/** Compares the warm results that were set aside with the accepted one. The coordinator believes its own. */
+export function judgeWithdrawnResults(turn: Turn, job: Job, chunk: Chunk, accepted: string): void {
+  const { state } = turn
+  if (provedNondeterministic(job)) return
+  for (const attempt of attemptsIn(chunk, 'RECALLED')) {
+    if (attempt.reason.text !== WITHDRAWN.text) continue
+    const found = { job, chunk, attempt }
+    if (attempt.result?.value === accepted) payRightResult(turn, found)
+    else if (attempt.worker !== state.self) noteBlamedState(turn, found)
+    else if (mayStemFromState(state, chunk, attempt)) goCold(turn, job, chunk, true)
+  }
+}
+
+/**
+ * Notes a wrong result that leftover state could explain. From an own machine or most hosts it shows that the app is at
+ * fault. More than 30 % of the hosts would not be enough: a coalition needs only one honest machine's error for that.
  */
 export function noteBlamedState(turn: Turn, { job, chunk, attempt }: AttemptContext): void {
-  tallyOf(job, attempt.worker).runsCold = true
+  tallyOf(job, attempt.worker).blamesState = true
   // not those that have left or were banned, since a coalition could return with new addresses
-  const blaming = participants(turn.state, job).filter(({ peer }) => job.live.tallies.get(peer)?.runsCold === true)
+  const blaming = participants(turn.state, job).filter(({ peer }) => job.live.tallies.get(peer)?.blamesState === true)
   const allHosts = maxColluders(turn.state, job, chunk) / COALITION
   const areMost = new Set(blaming.map(hostOf)).size > Math.max(1, allHosts / 2)
   if (attempt.own === true || areMost) goCold(turn, job, chunk, true)
+  noteDoubtedWarmResult(turn, { job, chunk, attempt })
 }

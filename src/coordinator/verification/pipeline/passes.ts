@@ -17,6 +17,7 @@ import { notifyAccepted } from '../../scheduling/attempts.ts'
 import { lostToExactMajority } from './result-groups.ts'
 import { tallyOf } from '../tallies.ts'
 import { isPlausibilityOnly } from '../../../model/checker-config.ts'
+import { payWarmClaims } from '../../billing/warm-claims.ts'
 
 /** Updates the reputation of a worker whose result was accepted, and notifies it. */
 export function creditWorker(turn: Turn, found: AttemptContext<RevealedAttempt>): void {
@@ -31,7 +32,10 @@ export function creditWorker(turn: Turn, found: AttemptContext<RevealedAttempt>)
   if (counts && !isPlausibilityOnly(job.record.spec.app.manifest))
     turn.saveReputation(withOwnersPass(reputation, job.appClass, turn.now, host))
   else turn.saveReputation(isPass ? withPass(reputation, job.appClass, turn.now) : withSuccess(reputation))
-  if (attemptsIn(chunk, 'VERIFIED').length > 1 || passedChecker(job, chunk)) tallyOf(job, attempt.worker).agreed++
+  const tally = tallyOf(job, attempt.worker)
+  if (attempt.isDoubted !== true) tally.accepted++
+  if (attemptsIn(chunk, 'VERIFIED').length > 1 || passedChecker(job, chunk)) tally.agreed++
+  if (tally.runsCold === true || job.record.leftoverState !== undefined) payWarmClaims(turn, job)
   if (counts && host !== undefined && isPenalizedFor(host, job.appClass, turn.now, accuserIn(turn.state, job)))
     turn.saveReputation(withPass(host, job.appClass, turn.now))
   earnLeases(job, attempt.worker, LEASES_PER_RESULT)

@@ -305,7 +305,7 @@ function leaveToWorkers(turn: Turn, found: AttemptContext, why: Reason): void {
   }
 }
 
-/** The coordinator could not run a chunk to check a trusted peer or a warm process, whose result therefore stands. */
+/** The coordinator could not run a check. A trusted peer's result then stands, and a cold check moves to a worker. */
 function giveUpAudit(turn: Turn, found: AttemptContext, why: Reason): void {
   const { job, chunk } = found
   delete chunk.audit

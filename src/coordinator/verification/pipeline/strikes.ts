@@ -50,6 +50,7 @@ import { tallyOf } from '../tallies.ts'
 import { isWarmRun } from '../warm-runs.ts'
 import { recordClaim } from '../../billing/back-pay.ts'
 import { isPlausibilityOnly } from '../../../model/checker-config.ts'
+import { recordWarmClaim } from '../../billing/warm-claims.ts'
 
 /** Rejects a result that differs from the accepted one, with evidence, and strikes its worker if at fault. */
 export function rejectWrongResult(
@@ -60,7 +61,8 @@ export function rejectWrongResult(
 ): void {
   const wasCompared =
     !hasOwnChecker(found.job) && verdictAbout(found.job, found.chunk, found.attempt, accepted) !== undefined
-  if (fault !== 'worker' && fault !== 'killed' && wasCompared) recordClaim(turn, found, accepted)
+  if (fault === 'leftover-state' || (fault === 'unclear' && isWarmRun(found.attempt))) recordWarmClaim(turn, found)
+  else if (fault !== 'worker' && fault !== 'killed' && wasCompared) recordClaim(turn, found, accepted)
   if (fault === 'nondeterminism') return endAttempt(turn, found, 'RECALLED', UNVERIFIABLE)
   const excuse = EXCUSES.find(one => one === fault)
   // the list of its files goes with the attempt
@@ -90,6 +92,7 @@ export function rejectByChecker(turn: Turn, found: AttemptContext<RevealedAttemp
       `${text} wrong, which is no strike, since it came from a warm process`
     )
     exclude(chunk, attempt.worker)
+    recordWarmClaim(turn, found)
     endAttempt(turn, found, 'REJECTED', why)
     demoteWorker(turn, found)
   } else rejectAndStrike(turn, found, 'WRONG_RESULT', `${text} wrong`)
@@ -99,9 +102,11 @@ export function rejectByChecker(turn: Turn, found: AttemptContext<RevealedAttemp
 /** Without strikes, a host could waste any number of runs with fast results and new keys. */
 function limitExcusedResults(turn: Turn, found: AttemptContext, excuse: Excuse, isKilled: boolean): void {
   const { job, chunk: decided, attempt } = found
-  const { agreed, differed, failed } = tallyOf(job, attempt.worker)
+  const { agreed, differed, failed, runsCold } = tallyOf(job, attempt.worker)
   // an honest machine pays this only once
-  if (agreed + differed + failed === 0) chargeHost(turn, found, 'no')
+  if (agreed + differed + failed === 0 && runsCold !== true) chargeHost(turn, found, 'no')
+  // its further runs are cold, and so without this excuse
+  if (excuse === 'leftover-state' && isWarmRun(attempt)) return
   const hasLeft = isKilled ? noteKilledCommand(turn, found) : noteDifference(turn, found, excuse)
   if (!hasLeft) return
   const others = chunksAt(job, job.active).filter(chunk => chunk !== decided)
