@@ -6,7 +6,10 @@ import { NightshiftError } from '../../model/errors.ts'
 import { PACKAGE_ROOT } from '../../util/program-files.ts'
 
 /** The libraries that every distribution has. */
-const BASE_LIBRARY = /^(lib(c|m|dl|rt|pthread|gcc_s|stdc\+\+|atomic)\.|.*ld-linux)/
+const BASE_LIBRARY = /^(lib(c|m|dl|rt|pthread|gcc_s|stdc\+\+)\.|.*ld-linux)/
+/** Node from nodejs.org needs it, and a minimal system lacks it. */
+const ATOMIC = 'libatomic.so.1'
+const ATOMIC_LICENSE = '/usr/share/doc/libatomic1/copyright'
 const LICENSES = ['LICENSE', 'share/doc/node/LICENSE', 'share/doc/nodejs/LICENSE', 'share/doc/nodejs/copyright']
 
 const prefix = resolve(process.execPath, '../..')
@@ -18,27 +21,44 @@ export function ownBundle(): string | undefined {
 }
 
 /**
- * Node from nodejs.org needs no libraries of its own, and conda's finds its own by a relative RPATH.
+ * The copy finds its libraries by a relative RPATH, which conda's Node has already.
  * @throws NS_E_PLATFORM for a distribution's Node
  */
 export function copyNode(dir: string, warn: (text: string) => void): void {
   if (ownBundle() !== undefined) return cpSync(prefix, dir, { recursive: true })
-  const libraries = nodeLibraries()
+  const { libraries, atomic } = nodeLibraries()
   cpSync(process.execPath, join(dir, 'bin/node'))
   for (const path of libraries) cpSync(realpathSync(join(prefix, path)), join(dir, path))
+  if (atomic !== undefined) addAtomic(dir, atomic, warn)
   if (existsSync(condaRecords)) return copyCondaLicenses(dir, ['bin/node', ...libraries])
   const license = LICENSES.map(path => join(prefix, path)).find(path => existsSync(path))
   if (license === undefined) warn("Node's LICENSE was not found beside it: add it before you publish the bundle")
   else cpSync(license, join(dir, 'LICENSE'))
 }
 
-/** The libraries that must go with Node, relative to its installation. */
-function nodeLibraries(): readonly string[] {
+/** LD_LIBRARY_PATH would not do: services and sandboxes start Node without it, and users' commands would inherit it. */
+function addAtomic(dir: string, path: string, warn: (text: string) => void): void {
+  cpSync(realpathSync(path), join(dir, 'lib', ATOMIC))
+  const { error, status, stderr } = spawnSync('patchelf', ['--set-rpath', '$ORIGIN/../lib', join(dir, 'bin/node')])
+  if (status !== 0)
+    throw new NightshiftError(
+      'NS_E_PLATFORM',
+      `this Node needs ${ATOMIC}, and patchelf could not make it use the bundle's: ${error?.message ?? String(stderr)}`,
+      { remedy: 'install patchelf, or run this with a Node from conda-forge' }
+    )
+  if (existsSync(ATOMIC_LICENSE)) cpSync(realpathSync(ATOMIC_LICENSE), join(dir, 'licenses/libatomic/copyright'))
+  else warn(`the licence of ${ATOMIC} was not found: add it before you publish the bundle`)
+}
+
+/** What must go with Node: its own libraries, relative to its installation, and the system's libatomic. */
+function nodeLibraries(): { readonly libraries: readonly string[]; readonly atomic: string | undefined } {
   const { stdout } = spawnSync('ldd', [process.execPath], { encoding: 'utf8' })
   const loaded = [...(stdout ?? '').matchAll(/(\S+) => (\S+)/g)].map(([, name = '', path = '']) => ({ name, path }))
   const own = loaded.filter(({ path }) => existsSync(condaRecords) && path.startsWith(`${prefix}/`))
-  const missing = loaded.filter(library => !own.includes(library) && !BASE_LIBRARY.test(library.name))
-  if (process.platform === 'linux' && missing.length === 0) return own.map(({ path }) => relative(prefix, path))
+  const others = loaded.filter(library => !own.includes(library) && !BASE_LIBRARY.test(library.name))
+  const missing = others.filter(({ name }) => name !== ATOMIC)
+  if (process.platform === 'linux' && missing.length === 0)
+    return { libraries: own.map(({ path }) => relative(prefix, path)), atomic: others[0]?.path }
   const needed = missing.map(({ name }) => name).join(', ') || process.platform
   throw new NightshiftError('NS_E_PLATFORM', `this Node needs ${needed}, which other machines may lack`, {
     remedy: 'run this on Linux, with a Node from nodejs.org or conda-forge'

@@ -64,6 +64,9 @@ describe.runIf(await canBrowse('chromium', 'curl'))('a volunteer without root or
     await machines.output(`truncate --size -1 ${stored}`)
 
     await succeed(lines.join('\n'))
+    // a minimal system has no libatomic
+    const libraries = await succeed('ldd ~/.local/lib/nightshift/node/bin/node')
+    expect(libraries).not.toMatch(/libatomic\S* => (?!\S*nightshift\/node)/)
     // the default profile would pause under the load of other tests
     await succeed(`${COMMAND} config set profile always`)
     await until(async () => (await lab.workers()).some(it => it.platforms.includes('python-wasm') && it.slots > 0))
