@@ -14,7 +14,7 @@ import { PACKAGE_ROOT } from '../util/program-files.ts'
 import { apiDocsRoutes, baseDocsRoutes, OPENAPI_DOCUMENT } from './openapi.ts'
 import { coordinatorMetrics, sendMetrics } from './metrics.ts'
 import type { PageTickets } from './page-tickets.ts'
-import { isSignedUrlRoute, rateLimits } from './rate-limits.ts'
+import { isSignedUrlRoute, rateLimits, refusalCounter, userOf } from './rate-limits.ts'
 import { accountRoutes } from './routes/accounts.ts'
 import { blockRoutes } from './routes/blocks.ts'
 import { commandRoutes } from './routes/commands.ts'
@@ -143,7 +143,13 @@ export function createCoordinatorApi(service: NodeService, options: ApiOptions):
       throw new NightshiftError('NS_E_FORBIDDEN', `${request.method} ${request.url} is for administrators`)
     if (usesResources(request)) service.invitations.requireContribution(user)
   }
-  server.addHook('onRequest', authorize)
+  const countRefusal = refusalCounter(server)
+  server.addHook('onRequest', async request => {
+    await authorize(request).catch(async (error: unknown) => {
+      if (userOf(request) === undefined) await countRefusal(request)
+      throw error
+    })
+  })
   // Check again: a client can stall its body until after its key is revoked (TOCTOU).
   server.addHook('preHandler', authorize)
   // Fail fast; a write would hang until disk space is freed.

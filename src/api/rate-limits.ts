@@ -1,11 +1,12 @@
 import type { RateLimitPluginOptions } from '@fastify/rate-limit'
 import type { TObject } from '@sinclair/typebox'
-import type { FastifyRequest } from 'fastify'
+import type { FastifyInstance, FastifyRequest } from 'fastify'
 import { LIMITS } from '../model/limits.ts'
 import type { User } from '../service/records.ts'
 import type { Service } from '../service/service.ts'
 import { signedFileUrls, type Signed } from './routes/signed-urls.ts'
 import { credentialOf, isPublicAsset, isSameToken } from './server.ts'
+import { NightshiftError } from '../model/errors.ts'
 
 /** A proxy may forward arbitrary text as the client address. */
 const ADDRESS_CHARS = 64
@@ -43,7 +44,20 @@ export function rateLimits(service: Service, localToken: string): RateLimitPlugi
   }
 }
 
-const userOf = ({ user }: Partial<FastifyRequest>): User | undefined => user
+/** A refused credential ends its request before the plugin's hook, so such requests are counted here. */
+export function refusalCounter(server: FastifyInstance): (request: FastifyRequest) => Promise<void> {
+  let count: ReturnType<FastifyInstance['createRateLimit']> | undefined
+  return async request => {
+    count ??= server.createRateLimit({ max: LIMITS.anonymousRequestsPerMinute, keyGenerator: addressOf })
+    const counted = await count(request)
+    if (!counted.isAllowed && counted.isExceeded)
+      throw new NightshiftError('NS_E_TOO_OFTEN', 'too many requests without a valid key', {
+        remedy: `send a valid key, or wait ${counted.ttlInSeconds} s`
+      })
+  }
+}
+
+export const userOf = ({ user }: Partial<FastifyRequest>): User | undefined => user
 /** `ip` is undefined once the connection has closed. */
 const addressOf = ({ ip = '' }: Partial<FastifyRequest>): string => ip.slice(0, ADDRESS_CHARS)
 

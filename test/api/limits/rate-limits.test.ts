@@ -56,3 +56,8 @@ it('accepts a valid signed URL from a rate-limited address', async () => {
   expect((await fetch(`${link}x`, { method: 'PUT', body: 'a' })).status).toBe(429)
   expect((await fetch(link, { method: 'PUT', body: 'a' })).status).toBe(200)
 })
+
+it('limits requests without a key to a protected route, and still serves those with one', async () => {
+  await exhaustLimit('/v1/auth/page_link')
+  expect((await post('/v1/auth/page_link', { authorization: apiKey })).status).toBe(200)
+})
