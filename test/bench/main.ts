@@ -27,6 +27,7 @@ if (first === undefined || first === 'reuse') await (await import('./reuse.ts'))
 if (first === undefined || first === 'python') await (await import('./python.ts')).benchPython(rest)
 if (first === undefined || first === 'view') await (await import('./view.ts')).benchView(rest)
 if (first === undefined || first === 'transfer') await (await import('./transfer/main.ts')).benchTransfer(rest)
+if (first === 'table') await (await import('./table/main.ts')).benchTable(rest)
 if (first === 'inference') await (await import('./inference/main.ts')).benchInference(rest)
 if (first === 'volunteers') await (await import('./volunteers.ts')).benchVolunteers(rest)
 if (first === 'open') await (await import('./open-jobs.ts')).benchOpenJobs(rest)
@@ -35,7 +36,9 @@ if (first === 'browser') await (await import('./browser.ts')).benchBrowser(rest)
 if (first === 'half-year') await (await import('./half-year/main.ts')).benchHalfYear(rest)
 if (first === 'churn') await (await import('./churn.ts')).benchChurn(rest)
 if (
-  !['buckets', 'churn', 'half-year', 'inference', 'native', 'map', 'python', 'transfer', 'view'].includes(first ?? '')
+  !['buckets', 'churn', 'half-year', 'inference', 'native', 'map', 'python', 'table', 'transfer', 'view'].includes(
+    first ?? ''
+  )
 ) {
   for (const [name, bench] of Object.entries(BENCHES)) {
     if (first === undefined || first === name || rest.includes(name)) printMeasurements(await bench())

@@ -36,7 +36,7 @@ export class Testbed {
   async start(): Promise<void> {
     await this.machines.output('nightshift up --no-worker')
     await this.machines.joinDesktop()
-    await this.#startSsh()
+    await this.startSsh()
   }
 
   /** Empties the worker's cache. */
@@ -50,7 +50,7 @@ export class Testbed {
     const pids = [await this.machines.pids('coordinator'), await this.machines.pids('worker')].map(([pid = 0]) => pid)
     execFileSync('sync')
     // resets the peak
-    for (const pid of pids) writeFileSync(`/proc/${pid}/clear_refs`, '5')
+    for (const pid of pids) if (pid !== 0) writeFileSync(`/proc/${pid}/clear_refs`, '5')
     const before = pids.map(costOf)
     const script = `remote() { ssh -F ~/../ssh/config desktop "$@"; }
       started=$EPOCHREALTIME; ${line}; echo; echo -n $started $EPOCHREALTIME`
@@ -94,7 +94,7 @@ export class Testbed {
   }
 
   /** conda-forge's server, because Debian's package would start one for the whole machine. */
-  async #startSsh(): Promise<void> {
+  async startSsh(): Promise<void> {
     const { machines } = this
     const [prefix, dir] = [join(realpathSync(CACHE), 'openssh'), machines.path('../ssh')]
     if (!existsSync(prefix))
@@ -118,6 +118,7 @@ export class Testbed {
 }
 
 function costOf(pid: number): NodeCost {
+  if (pid === 0) return { cpuS: NaN, peakMiB: NaN }
   const [user = NaN, system = NaN] = (readFileSync(`/proc/${pid}/stat`, 'utf8').split(') ')[1] ?? '')
     .split(' ')
     .slice(11)
