@@ -591,6 +591,8 @@ export interface LiveState {
   hasDelayedRepeat?: true
   /** chunks that have failed for want of a verdict since the result checker last gave one */
   checkerFailures?: number
+  /** why it last gave none */
+  checkerFault?: string
   /** chunks whose running comparison began under earlier rules */
   readonly staleChecks: Set<number>
   /** the first chunk that had each of `Comparison.remainders`, and the chunks that share one */

@@ -18,6 +18,14 @@ export function openStateOf({ id, open }: JobRecord): OpenState {
   })
 }
 
+/** @throws NS_E_JOB_STATE for a job that waits for others */
+export function requireStarted({ id, isWaiting, spec: { after = [] } }: JobRecord): void {
+  if (isWaiting === true)
+    throw new NightshiftError('NS_E_JOB_STATE', `job ${id} takes no chunks while it waits for ${after.join(' and ')}`, {
+      remedy: `add them after: ${after.map(other => `nightshift job wait ${other}`).join(' && ')}`
+    })
+}
+
 /** @throws NS_E_JOB_STATE, or NS_E_TOO_LARGE if the job cannot hold `count` more chunks */
 export function requireSpaceFor(job: Job, count: number): void {
   const { id, state, chunkCount, stopping } = job.record

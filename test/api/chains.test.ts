@@ -61,6 +61,14 @@ it('explains a chain, and aborts it with its first job', async () => {
   await owner.jobs.remove(first)
 })
 
+it('refuses chunks for a waiting open job, and names the job that it waits for', async () => {
+  const first = await submitEndless()
+  const { id } = await owner.open({ app, name: 'waiting', after: [first] })
+  const refusal = { code: 'NS_E_JOB_STATE', remedy: expect.stringContaining(`job wait ${first}`) }
+  await expect(owner.jobs.add(id, [])).rejects.toMatchObject(refusal)
+  await owner.jobs.abort(first)
+})
+
 it('keeps a failed predecessor, and its own copy of a large input, while a job waits', async () => {
   const failed = await owner.run({ app, input: Buffer.from([0x1f, 0x8b, 8, 0]), partitioner: 'lines' })
   const input = join(network.dir, 'large')

@@ -98,7 +98,7 @@ it("says why a volunteer's card is not used", async () => {
 it('strikes nobody if the checker exceeds its own time limit', async () => {
   const job = await run(await push({ timeout: 1, device_requirements: {} }, 'import time; time.sleep(30)'), 1)
   expect(job).toMatchObject({ state: 'FAILED', strikes: 0 })
-  expect(job.error?.message).toContain('RESULT_CHECKER_FAILED')
+  expect(job.error?.message).toMatch(/RESULT_CHECKER_FAILED.*\b1 s\b/)
 })
 
 it('accepts the results of two different cards within a tolerance, without a run of its own', async () => {

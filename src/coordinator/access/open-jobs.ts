@@ -6,7 +6,7 @@ import { Limiter } from '../../util/limits/limiter.ts'
 import type { CoordinatorIo } from '../io/coordinator-io.ts'
 import type { AuthorizationCheck } from '../io/submit.ts'
 import { findJob } from '../jobs.ts'
-import { openStateOf } from '../open-jobs.ts'
+import { openStateOf, requireStarted } from '../open-jobs.ts'
 import { addNewChunks } from './added-chunks.ts'
 import type { JobAccess } from './jobs.ts'
 import { readResultPage } from './result-feed.ts'
@@ -28,8 +28,11 @@ export class OpenJobAccess {
   async add(id: string, chunks: readonly NewChunk[], requireRight: AuthorizationCheck): Promise<readonly AddedChunk[]> {
     const job = findJob(this.#io.state, id)
     openStateOf(job.record)
+    // clients ask with no chunks before they upload any
+    if (chunks.length === 0) requireStarted(job.record)
     if (job.task === undefined)
       for await (const _ of this.#jobs.changes(id, deadline(START_TIMEOUT_MS))) if (job.task !== undefined) break
+    requireStarted(job.record)
     return await this.#additions.run(id, async () => await addNewChunks(this.#io, job, chunks, requireRight))
   }
 

@@ -1,5 +1,5 @@
 import { NightshiftError } from '../../model/errors.ts'
-import { compacted } from '../../util/json-memory.ts'
+import { compacted, isTooDeep, MAX_JSON_DEPTH } from '../../util/json-memory.ts'
 import type { BlockParams } from '../../data/blocks/request-defaults.ts'
 import { tryParseJson } from '../../util/json.ts'
 
@@ -13,7 +13,14 @@ export function pairOf(text: string): readonly [name: string, value: string] {
 /** The value of a `key=value` option: JSON where it parses as such, else plain text. */
 export function jsonOrText(text: string): unknown {
   const value = tryParseJson(text)
+  if (isTooDeep(value)) throw tooDeep()
   return value === undefined ? text : value
+}
+
+function tooDeep(): NightshiftError {
+  return new NightshiftError('NS_E_TOO_LARGE', `a parameter is nested more than ${MAX_JSON_DEPTH} levels deep`, {
+    remedy: 'flatten it, or pass it as a string'
+  })
 }
 
 export function parseParams(given: readonly string[]): Record<string, unknown> {
@@ -48,6 +55,7 @@ export function mergeParams(defaults: BlockParams, given: readonly string[]): Bl
 }
 
 function assign(target: Record<string, unknown>, path: readonly string[], value: unknown): void {
+  if (path.length > MAX_JSON_DEPTH) throw tooDeep()
   const [key = '', ...rest] = path
   if (['__proto__', 'constructor', 'prototype', ''].includes(key))
     throw new NightshiftError('NS_E_USAGE', `"${path.join('.')}" is not a parameter's name`)

@@ -24,7 +24,7 @@ import {
 } from '../../../model/proposed-rules.ts'
 import type { Advice } from '../../../model/reasons.ts'
 import { jobEnded } from '../../../model/states.ts'
-import { quoted } from '../../../util/shell-line.ts'
+import { quoted } from '../../../model/shell-word.ts'
 import type { DifferenceKind, JobRecord } from '../../job-state.ts'
 import { confirmedSightings, type SeenPart } from './sightings.ts'
 

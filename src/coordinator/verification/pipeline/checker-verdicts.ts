@@ -7,6 +7,7 @@ import { canRunReference, canRunChecker } from '../local-checks.ts'
 import { chunkNumericClass, comparesContent, hasComparator, isVerifiable } from '../comparability.ts'
 import { groupResults, verdictOn } from './result-groups.ts'
 import { hasSampledChecker } from '../policy.ts'
+import { LIMITS } from '../../../model/limits.ts'
 
 // A result checker is the built-in comparator or a script of the app: a checker validates one result, a comparator
 // compares two. Verdicts are cached on the chunk.
@@ -150,4 +151,9 @@ function probeOf(job: Job, chunk: Chunk): readonly string[] | undefined {
   if (reference === undefined || !isAuthoritative(reference)) return undefined
   const { value } = reference.result
   return checksEachResult(job) ? [value] : [value, value]
+}
+
+/** A remark for messages about a checker that gives no answer, such as its timeout. */
+export function lastCheckerFault({ live: { checkerFault = '' } }: Job): string {
+  return checkerFault === '' ? '' : ` (last: ${checkerFault.slice(0, LIMITS.reasonChars / 2)})`
 }

@@ -146,7 +146,7 @@ function isColdCheckDue(job: Job, chunk: Chunk): boolean {
 const LAST_CHECK_SHARE = 1 / 32
 
 function isNearEnd({ record: { chunkCount, failed, open }, task }: Job, verified: number): boolean {
-  const isCountKnown = open === undefined ? task !== undefined : open.isClosed
+  const isCountKnown = open === undefined ? task !== undefined : open.isClosed === true
   return isCountKnown && chunkCount - failed - verified <= Math.ceil(chunkCount * LAST_CHECK_SHARE)
 }
 

@@ -36,6 +36,7 @@ import {
   nextResultCheck,
   resultCheckerIsBroken,
   verdictAbout,
+  lastCheckerFault,
   leftToBatch,
   passedChecker
 } from './checker-verdicts.ts'
@@ -197,9 +198,10 @@ function hasTriedEnoughHosts(state: CoordinatorState, job: Job, chunk: Chunk, re
   return results > 1 || !participants(state, job).some(worker => mayRun(job, chunk, worker, Infinity))
 }
 
-function checkerFailure({ record }: Job, what: string): Plan {
-  const script = resultCheckerOf(record.spec.app.manifest) ?? 'result checker'
-  const text = `the app's ${script} ${what}: it exits with ${CHECKER_EXIT.yes} for yes and ${CHECKER_EXIT.no} for no`
+function checkerFailure(job: Job, what: string): Plan {
+  const script = resultCheckerOf(job.record.spec.app.manifest) ?? 'result checker'
+  const contract = `it exits with ${CHECKER_EXIT.yes} for yes and ${CHECKER_EXIT.no} for no`
+  const text = `the app's ${script} ${what}${lastCheckerFault(job)}: ${contract}`
   return { kind: 'fail', code: 'RESULT_CHECKER_FAILED', text }
 }
 

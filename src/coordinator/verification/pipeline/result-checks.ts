@@ -10,7 +10,7 @@ import type { Turn } from '../../turn.ts'
 import { mayCheckResult } from '../local-checks.ts'
 import { dropUnchecked, reviewChunk } from './apply.ts'
 import { ensureResultFiles } from './awaited-files.ts'
-import { hasOwnChecker, hasResultChecker, nextResultCheck } from './checker-verdicts.ts'
+import { hasOwnChecker, hasResultChecker, nextResultCheck, lastCheckerFault } from './checker-verdicts.ts'
 import { comparesContent } from '../comparability.ts'
 import { recordAgreement, recordDifference, verdictFor } from './differences.ts'
 import { verdictKey } from './result-groups.ts'
@@ -81,8 +81,10 @@ export function onResultsChecked(turn: Turn, job: Job, checked: ResultsChecked):
       recordAgreement(turn, job, chunk, values, comparison)
     else if (comparison !== undefined) recordDifference(turn, job, chunk, values, comparison)
     turn.saveChunk(job, chunk)
-    if (verdict === 'failed') turn.warn(`${checkerName(job)} gave no answer: ${text}`, about)
-    else delete job.live.checkerFailures
+    if (verdict === 'failed') {
+      job.live.checkerFault = text
+      turn.warn(`${checkerName(job)} gave no answer: ${text}`, about)
+    } else delete job.live.checkerFailures
     // untrusted workers could otherwise cause unlimited checks
     const max = hasOwnChecker(job) ? MAX_VERDICTS.ofScript : MAX_VERDICTS.builtin
     if (Object.keys(chunk.verdicts).length > max && !fallBackToReferenceRun(turn, job, chunk)) {
@@ -97,13 +99,14 @@ export function onResultsChecked(turn: Turn, job: Job, checked: ResultsChecked):
 const MAX_CHECKER_FAILURES = 3
 
 /** Ends a job whose checker reads nothing any more, since volunteers would compute all of it without pay. */
-export function brokenCheckerError({ record, live }: Job): JobError | undefined {
+export function brokenCheckerError(job: Job): JobError | undefined {
+  const { record, live } = job
   const { checkerFailures = 0 } = live
   if (checkerFailures < MAX_CHECKER_FAILURES || checkerConfigOf(record.spec.app.manifest) === undefined)
     return undefined
   return {
     code: 'NS_E_CHUNK_FAILED',
-    message: `RESULT_CHECKER_FAILED: the app's checker gave no answer about ${checkerFailures} chunks in a row`,
+    message: `RESULT_CHECKER_FAILED: the app's checker gave no answer about ${checkerFailures} chunks in a row${lastCheckerFault(job)}`,
     remedy:
       `"nightshift job logs ${record.id}" shows what it printed. Correct it, or its limits in "checker_config", ` +
       `then run only what is missing: nightshift job retry ${record.id} --app DIR`
