@@ -13,7 +13,7 @@ import { claimMachineRoot, dataDirectory } from '../util/paths.ts'
 import { type Run, withOutput } from './options.ts'
 import { type CommandOptions, printResult } from './output.ts'
 import { readOwnCluster } from '../node/own-cluster.ts'
-import { quoted } from '../util/shell-line.ts'
+import { quoted } from '../model/shell-word.ts'
 import { interruptibly } from './wait-controller.ts'
 
 /** Longer lists are cut in text output. */

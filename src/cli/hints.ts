@@ -1,4 +1,4 @@
-import { quoted } from '../util/shell-line.ts'
+import { quoted } from '../model/shell-word.ts'
 
 const WORD = String.raw`(?:'[^'\n]*'|\\'|[^\s'";,()&])+`
 const SWITCH = '--(?:(?:no-)?allow-partial|partial|follow|detach|explain|remove)\\b'

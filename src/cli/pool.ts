@@ -8,7 +8,7 @@ import { POOL_NAME, type PoolAllocation, type PoolSettings, type PoolView, type 
 import { MIB } from '../model/units.ts'
 import { findCoordinator } from '../sdk/client/connect.ts'
 import type { Nightshift } from '../sdk/client/nightshift.ts'
-import { quoted } from '../util/shell-line.ts'
+import { quoted } from '../model/shell-word.ts'
 import { formatBytes, formatDuration, present } from '../util/format.ts'
 import { coordinatorCommands, integerInRange, parseDurationOption, type Run } from './options.ts'
 import { type CommandOptions, print, printResult, printRows } from './output.ts'

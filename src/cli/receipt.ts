@@ -20,7 +20,7 @@ import { TERMINAL } from './terminal.ts'
 import type { JobRecipe } from '../coordinator/io/job-receipt.ts'
 import { REVISED_SETTINGS } from '../model/job-settings.ts'
 import { changeText, settingText } from '../model/job-history.ts'
-import { quoted } from '../util/shell-line.ts'
+import { quoted } from '../model/shell-word.ts'
 
 const VERIFY_HELP = `
 The exit code is 4 if a check fails. --rerun checks the app and the sampled chunks against the receipt before running

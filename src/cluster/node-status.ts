@@ -6,7 +6,7 @@ import { NightshiftError } from '../model/errors.ts'
 import type { Reachability } from '../model/machine.ts'
 import { localNodeDirs } from '../sdk/client/connect.ts'
 import type { Finding } from '../model/findings.ts'
-import { quoted } from '../util/shell-line.ts'
+import { quoted } from '../model/shell-word.ts'
 
 export type CoordinatorStatus = ReturnType<CoordinatorAccess['status']> & {
   readonly role?: undefined

@@ -11,7 +11,7 @@ import { checkOwnDirectory, checkStateDirectory, ensurePrivateDirectory } from '
 import type { Logger } from '../util/logger.ts'
 import { migrateStore, requireKnownFormat } from './data-format.ts'
 import { checkStatePath } from '../fs/ownership.ts'
-import { quoted } from '../util/shell-line.ts'
+import { quoted } from '../model/shell-word.ts'
 
 export function storeDirs(dataDir: string): { readonly dir: string; readonly mirrorDir: string } {
   return { dir: join(dataDir, 'state'), mirrorDir: join(dataDir, 'mirror') }

@@ -11,7 +11,7 @@ import { Mirror, type SnapshotSigner } from './mirror.ts'
 import { finishRepair, removeUnfinished } from './repair.ts'
 import { checkedValue, corrupt, storedEntries, verifiedHead, writeStamped } from './stamps.ts'
 import { RootedDir } from '../fs/rooted-dir.ts'
-import { quoted } from '../util/shell-line.ts'
+import { quoted } from '../model/shell-word.ts'
 
 /** Bytes mirrored between snapshots. */
 const SNAPSHOT_BYTES = 64 * 1024 * 1024

@@ -1,4 +1,5 @@
 import { NightshiftError } from '../model/errors.ts'
+import { PLAIN_WORD } from '../model/shell-word.ts'
 
 export interface ShellValue {
   readonly text: string
@@ -237,18 +238,8 @@ function quotedWithin(open: readonly string[], text: string): string {
   if (end === '\n') return text.replaceAll('\n', ' ').replaceAll(/[\\$`]/g, '\\$&')
   let safe = text.replaceAll(/['"\\$`]/g, `'\\$&'`).replaceAll('\n', `'"\n"'`)
   if (end === '"') safe = text.replaceAll(/["\\$`]/g, '\\$&').replaceAll('\n', `"'\n'"`)
-  else if (end !== "'" && end !== ANSI_C_QUOTE) safe = PLAIN.test(text) ? text : `'${safe}'`
+  else if (end !== "'" && end !== ANSI_C_QUOTE) safe = PLAIN_WORD.test(text) ? text : `'${safe}'`
   // A command in backquotes is parsed twice.
   for (const token of open) if (token === '`') safe = safe.replaceAll(/[\\$`]/g, '\\$&')
   return safe
-}
-
-/** Words that need no quoting. `{}` qualifies, `{1..3}` does not. */
-const PLAIN = /^(?:[\w@%+=:,./-]|\{-?\w*[./#]{0,4}\})+$/
-
-/**
- * Quotes a word for any shell. Inside single quotes, fish treats a backslash before a backslash or quote as an escape.
- */
-export function quoted(word: string): string {
-  return PLAIN.test(word) ? word : `'${word.replaceAll(/'|\\(?=['\\]|$)/g, "'\\$&'")}'`
 }

@@ -13,7 +13,7 @@ import { claimMachineRoot, dataDirectory } from '../../util/paths.ts'
 import { addCommand, parseDurationOption, repeatable, type Run, withCoordinator, withOutput } from '../options.ts'
 import { type CommandOptions, printResult, printRows, say } from '../output.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import { quoted } from '../../util/shell-line.ts'
+import { quoted } from '../../model/shell-word.ts'
 import { type LabOptions, namesLabOptions, rememberLabOptions, withLabOptions } from '../node/lab-options.ts'
 
 const PATH = '/v1/auth/invitations'

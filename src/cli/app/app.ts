@@ -34,7 +34,7 @@ import { requireApproval } from '../../sdk/approval/approve.ts'
 import { blockCapabilities } from '../../sdk/approval/capabilities.ts'
 import type { PushOptions } from '../../sdk/push-block.ts'
 import { describeChecker } from '../../model/checker-config.ts'
-import { quoted } from '../../util/shell-line.ts'
+import { quoted } from '../../model/shell-word.ts'
 
 /** `app` commands work on apps, `engine` commands on partitioners and assemblers. */
 type Noun = 'app' | 'engine'

@@ -4,7 +4,7 @@ import type { Command } from 'commander'
 import { errorView, NightshiftError } from '../../model/errors.ts'
 import { counted } from '../../model/labels.ts'
 import { WaitController } from '../wait-controller.ts'
-import { quoted } from '../../util/shell-line.ts'
+import { quoted } from '../../model/shell-word.ts'
 import { addCommand, type Run, withCoordinator, overwriteOption } from '../options.ts'
 import {
   colours,

@@ -11,7 +11,7 @@ import { requireUnchanged, saveFiles } from '../../sdk/results/result-directory.
 import { chunkOwner, subdirectory, saveLogs, saveInput, defaultChunkDir, saveJob } from '../../sdk/results/job-files.ts'
 import { rangesText } from '../../model/partial-result.ts'
 import { tuneHeapGrowth } from '../../util/v8-flags.ts'
-import { quoted } from '../../util/shell-line.ts'
+import { quoted } from '../../model/shell-word.ts'
 
 interface GetCommand extends OutCommand {
   readonly chunk?: number

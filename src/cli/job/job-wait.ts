@@ -15,7 +15,7 @@ import { type JobInProgress, placementError, withDebugRemedy } from '../../sdk/j
 import { saveReceiptBeside } from '../../sdk/results/job-files.ts'
 import { lostTimeText } from './lost-time.ts'
 import { reuseLines } from '../../model/reuse.ts'
-import { quoted } from '../../util/shell-line.ts'
+import { quoted } from '../../model/shell-word.ts'
 import { checkRows } from '../../model/coverage.ts'
 import { KeepAwake } from '../../node/keep-awake.ts'
 import { tuneHeapGrowth } from '../../util/v8-flags.ts'

@@ -2,7 +2,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { counted } from '../../model/labels.ts'
 import { EXIT, type Format, printResult, say } from '../output.ts'
 import { checkJournalFile, checkNodeData, type LedgerFindings, type ReceiptFindings } from '../../node/ledger-check.ts'
-import { quoted } from '../../util/shell-line.ts'
+import { quoted } from '../../model/shell-word.ts'
 
 /** Verifies an exported journal. Exits with 4 if it is invalid. */
 export async function verifyFile(file: string, checkpoint: string | undefined, format: Format): Promise<number> {

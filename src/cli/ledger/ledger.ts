@@ -13,7 +13,7 @@ import { type CommandOptions, EXIT, type OutCommand, printResult, saveOrPrint, s
 import { verifyFile, verifyDirectory } from './ledger-verify.ts'
 import { confirmed } from '../prompt.ts'
 import { repairNodeData } from '../../node/ledger-repair.ts'
-import { quoted } from '../../util/shell-line.ts'
+import { quoted } from '../../model/shell-word.ts'
 
 export function define(ledger: Command, run: Run): void {
   const command = coordinatorCommands(ledger)

@@ -34,7 +34,7 @@ import {
   type DialResult
 } from '../../service/problems/checks.ts'
 import { isOfLab } from '../../service/problems/lab-checks.ts'
-import { quoted } from '../../util/shell-line.ts'
+import { quoted } from '../../model/shell-word.ts'
 
 /** Findings about the machine, or about the node of one data directory. */
 export interface DoctorReport {

@@ -6,7 +6,7 @@ import { ownerFile, readOwnerRules } from '../../node/owner-watch.ts'
 import { commandOutput } from '../../runtime/hardware/owner-activity.ts'
 import { formatDuration } from '../../util/format.ts'
 import { PACKAGE_ROOT } from '../../util/program-files.ts'
-import { quoted } from '../../util/shell-line.ts'
+import { quoted } from '../../model/shell-word.ts'
 import { tryReadText } from '../../util/try-read.ts'
 import { type Finding, note, warning } from '../../model/findings.ts'
 

@@ -8,7 +8,7 @@ import { dataDirectory } from '../../util/paths.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 import { platformServiceManager, programOutput, type ServiceManager, type ServiceState } from './manager.ts'
 import { type ServiceRole, ROLES } from './unit-files.ts'
-import { quoted } from '../../util/shell-line.ts'
+import { quoted } from '../../model/shell-word.ts'
 import { orUndefined } from '../../util/fallible.ts'
 
 interface ServiceFailure {

@@ -6,7 +6,7 @@ import type { KeyView, SecretView } from '../../api/routes/accounts.ts'
 import { apiUrl, requestApi } from '../connection.ts'
 import { useApiQuery, useMe } from '../data.ts'
 import { act, showError } from '../parts/act.ts'
-import { Command, quotedForPasting } from '../parts/command.tsx'
+import { Command } from '../parts/command.tsx'
 import { DialogButton, DialogForm } from '../parts/dialog.tsx'
 import { type Column, DataTable } from '../parts/data-table.tsx'
 import { PageHead, Panel } from '../parts/shell.tsx'
@@ -14,6 +14,7 @@ import { QueryView, Empty, Notice, MutedText } from '../parts/states.tsx'
 import { moment, since } from '../format.ts'
 import { NameField } from '../parts/name-field.tsx'
 import { Form } from '../parts/form.tsx'
+import { quoted } from '../../model/shell-word.ts'
 
 /** The user's API keys and storage secrets. */
 export function KeysPage() {
@@ -130,7 +131,7 @@ export function NewKeyNotice({ name, apiKey, onDone }: { name: string; apiKey: s
         machine:
       </Text>
       <Command label="The key" text={apiKey} />
-      <Command label="On their machine; it asks for the key" text={`nightshift login ${quotedForPasting(apiUrl())}`} />
+      <Command label="On their machine; it asks for the key" text={`nightshift login ${quoted(apiUrl())}`} />
       {isLocal && (
         <Notice tone="waiting">
           This address works on this machine only. To let others in, start the coordinator with --api-listen and a

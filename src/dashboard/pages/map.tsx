@@ -5,10 +5,10 @@ import type { MapLine } from '../../api/routes/map.ts'
 import type { MapParameters } from '../../model/map.ts'
 import { counted } from '../../model/labels.ts'
 import { lines, ApiRequestError } from '../connection.ts'
-import { quotedForPasting } from '../parts/command.tsx'
 import { PageHead, Panel } from '../parts/shell.tsx'
 import { FailureNotice, MutedText } from '../parts/states.tsx'
 import { Form } from '../parts/form.tsx'
+import { quoted } from '../../model/shell-word.ts'
 
 const MAX_OUTPUT_CHARS = 100_000
 const MONOSPACE = { input: { fontFamily: 'var(--mantine-font-family-monospace)' } }
@@ -70,7 +70,7 @@ export function MapPage() {
     onChange: () => setForm({ ...form, [name]: !form[name] })
   })
   const words = [...(overwrite ? ['--overwrite'] : []), ...(resume ? ['--resume-failed'] : []), files, '--', command]
-  const line = `cd ${quotedForPasting(cwd)} && nightshift map ${words.map(quotedForPasting).join(' ')}`
+  const line = `cd ${quoted(cwd)} && nightshift map ${words.map(quoted).join(' ')}`
   return (
     <>
       <PageHead title="A command for each file" commands={{ 'As a command': line, 'As JSON': JSON.stringify(body) }} />

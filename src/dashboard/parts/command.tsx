@@ -43,10 +43,3 @@ export function AsCommands({ commands }: { commands: Readonly<Record<string, str
     </Popover>
   )
 }
-
-/**
- * Shell-quotes an argument if needed. Strips control characters, which a terminal would treat as keystrokes, and
- * escapes backslashes, which fish interprets inside quotes.
- */
-export const quotedForPasting = (text: string): string =>
-  /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll(/(?![\t\n])\p{Cc}/gu, '').replaceAll(/['\\]/g, "'\\$&'")}'`

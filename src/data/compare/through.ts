@@ -3,7 +3,7 @@ import type { Difference } from '../../model/comparison.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import type { InputFile, OutputFile, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
-import { quoted } from '../../util/shell-line.ts'
+import { quoted } from '../../model/shell-word.ts'
 import { clipText } from './findings.ts'
 
 // A rule's `through` command prints a file in a form that the comparator reads. It runs in the app's sandbox.

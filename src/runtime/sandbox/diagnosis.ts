@@ -2,6 +2,7 @@ import { existsSync } from 'node:fs'
 import { join, basename } from 'node:path'
 import { PACKAGE_ROOT } from '../../util/program-files.ts'
 import { tryReadText } from '../../util/try-read.ts'
+import { quoted } from '../../model/shell-word.ts'
 
 /** Why this machine has no sandbox, and how to get one. */
 export interface SandboxProblem {
@@ -77,7 +78,7 @@ export function appArmorRemedy(): string {
   const disable = appArmorConfinesBubblewrap()
     ? `sudo apparmor_parser -R ${STRICT_PROFILE}; sudo ln -s ${STRICT_PROFILE} ${DISABLED_PROFILES}/ && `
     : ''
-  const source = `'${APPARMOR_PROFILE.replaceAll("'", `'\\''`)}'`
+  const source = quoted(APPARMOR_PROFILE)
   const target = '/etc/apparmor.d/nightshift-bwrap'
   return (
     'install the AppArmor profile that lets bubblewrap create user namespaces: ' +

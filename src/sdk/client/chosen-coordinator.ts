@@ -7,7 +7,7 @@ import { readStateFile } from '../../fs/read-file.ts'
 import { replaceFile } from '../../fs/replace-file.ts'
 import { ignoreCodes } from '../../util/fallible.ts'
 import { clusterDirectory, dataDirectory, machineRoot } from '../../util/paths.ts'
-import { quoted } from '../../util/shell-line.ts'
+import { quoted } from '../../model/shell-word.ts'
 
 /** This machine's default coordinator, that of `cluster up`, or that of `login`. python/ reads these names too. */
 const CHOICES = ['own', 'cluster', 'login'] as const

@@ -8,7 +8,7 @@ import { ApiClient } from './api-client.ts'
 import { clusterCoordinatorDir, readChoice, startCommandOf } from './chosen-coordinator.ts'
 import type { Frontend } from '../frontend.ts'
 import { ignoreCodes } from '../../util/fallible.ts'
-import { quoted } from '../../util/shell-line.ts'
+import { quoted } from '../../model/shell-word.ts'
 
 /** Data directories of local coordinators in lookup order: the local cluster's, then the default. */
 export function localCoordinatorDirs(): readonly string[] {

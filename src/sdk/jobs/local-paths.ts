@@ -5,7 +5,7 @@ import { join, resolve } from 'node:path'
 import { JOB_ID_PATTERN } from '../../model/ids.ts'
 import { orUndefined } from '../../util/fallible.ts'
 import { dataRoot } from '../../util/paths.ts'
-import { quoted } from '../../util/shell-line.ts'
+import { quoted } from '../../model/shell-word.ts'
 
 interface LocalPaths {
   readonly app?: string | undefined

@@ -8,7 +8,7 @@ import { notDeterministic, runRepeatedly } from './determinism.ts'
 import { openBlockSandbox } from './block-sandbox.ts'
 import type { Frontend } from '../frontend.ts'
 import { exampleInput } from './test-input.ts'
-import { quoted } from '../../util/shell-line.ts'
+import { quoted } from '../../model/shell-word.ts'
 
 const SELF_TEST_RUNS = 3
 

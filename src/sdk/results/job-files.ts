@@ -18,7 +18,7 @@ import type { Frontend } from '../frontend.ts'
 import type { JobView } from '../../model/job-view.ts'
 import { jobEnded } from '../../model/states.ts'
 import { symlinkRedirectError } from '../../fs/symlink-exposure.ts'
-import { quoted } from '../../util/shell-line.ts'
+import { quoted } from '../../model/shell-word.ts'
 
 /** Saves a chunk's input as data.bin and params.json, the layout of an app's `example` directory. */
 export async function saveInput(

@@ -11,6 +11,7 @@ import { builtProgram } from '../../util/program-files.ts'
 import { logLineText } from '../../util/terminal-text.ts'
 import { type PoolRecord, poolsDirectory } from './pool-file.ts'
 import { oneLine, type SlurmJob } from './slurm.ts'
+import { quoted } from '../../model/shell-word.ts'
 
 const TOKEN_FILE = 'join-token'
 const INFO_LINE = '{"level":30,'
@@ -41,7 +42,7 @@ export class PoolWorkDirectory {
       ...(allowProcessIsolation === true ? ['--allow-process-isolation'] : []),
       ...(address === undefined ? [] : ['--address', address])
     ]
-    const command = words.map(word => `'${word.replaceAll("'", `'\\''`)}'`).join(' ')
+    const command = words.map(quoted).join(' ')
     const script = `export NIGHTSHIFT_SHARED_SOFTWARE=1; exec ${command} --name "${name}-$SLURM_JOB_ID"`
     return { script, minutes, dir: this.path, options: sbatchOptions }
   }

@@ -7,7 +7,7 @@ import { comparePaths } from '../../../model/paths.ts'
 import { sha256Of } from '../../../fs/file-hash.ts'
 import { encodeOsString } from '../../../util/os-string.ts'
 import { cachedProgramSource } from '../../../util/program-files.ts'
-import { quoted } from '../../../util/shell-line.ts'
+import { quoted } from '../../../model/shell-word.ts'
 import { type FilledCommand, type CommandStdin, type LocalFile, SHELL } from '../types.ts'
 
 export interface IsolatedCommand extends FilledCommand {

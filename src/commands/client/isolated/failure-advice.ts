@@ -2,7 +2,7 @@ import { resolve } from 'node:path'
 import { tryStat } from '../../../fs/entries.ts'
 import { type FileRange, readRange } from '../../../fs/operations.ts'
 import { installAdvice, readRecipe } from '../../../runtime/images/recipes/recipe.ts'
-import { quoted } from '../../../util/shell-line.ts'
+import { quoted } from '../../../model/shell-word.ts'
 import type { CommandRequest, FilledCommand } from '../types.ts'
 import { imageOf } from './manifest.ts'
 

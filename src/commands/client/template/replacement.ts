@@ -1,7 +1,8 @@
 import { NightshiftError } from '../../../model/errors.ts'
 import { type LocalFile, SHELL } from '../types.ts'
 import { type Modifier, PATH_MODIFIERS, plusModifier } from './modifiers.ts'
-import { isQuotedAt, JOB_SLOT, quoted, shellLine } from '../../../util/shell-line.ts'
+import { isQuotedAt, JOB_SLOT, shellLine } from '../../../util/shell-line.ts'
+import { quoted } from '../../../model/shell-word.ts'
 
 /** One input value, with the file that it names, if any. */
 export interface Value {

@@ -1,6 +1,6 @@
 import { NightshiftError } from '../../../model/errors.ts'
 import { type Arguments, COLUMN_NAME, type CommandTemplate, type Syntax, unreplaced } from './replacement.ts'
-import { quoted } from '../../../util/shell-line.ts'
+import { quoted } from '../../../model/shell-word.ts'
 
 const PERL_EXPRESSION = /(?<!\$)\{-?\d*=.*?=\}/s
 const UNSUPPORTED_PLUS = /(?<!\$)\{\d*(?:choose_k|uniq|host|sshlogin|hgrp|agrp|0%)\}/

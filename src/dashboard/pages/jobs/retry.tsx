@@ -5,13 +5,14 @@ import type { JobProvenance } from '../../../api/routes/job-details.ts'
 import { type CatalogItem, type ListedJob, useApiQuery, useOwnerLabel } from '../../data.ts'
 import { showError } from '../../parts/act.ts'
 import { count, shortId } from '../../format.ts'
-import { Command, quotedForPasting } from '../../parts/command.tsx'
+import { Command } from '../../parts/command.tsx'
 import { DialogButton, DialogForm } from '../../parts/dialog.tsx'
 import { LoadingIndicator } from '../../parts/states.tsx'
 import { commandOfJob, pushCommand } from '../new-job/command-app.ts'
 import { settingFlags } from '../new-job/draft.ts'
 import type { Values } from '../../parts/schema-form.tsx'
 import { sendChanges, SettingsFields } from './settings.tsx'
+import { quoted } from '../../../model/shell-word.ts'
 
 /** Stands for the code that the job has run so far. */
 const UNCHANGED = 'unchanged'
@@ -73,7 +74,7 @@ function Retry({ job, onDone }: { job: ListedJob; onDone: () => void }) {
     const body = fixed === UNCHANGED ? changes : { ...changes, app: fixed }
     if (await sendChanges(`/v1/computing/jobs/${job.id}/retry`, body, 'Retrying failed chunks')) onDone()
   }
-  const flags = [...(app === UNCHANGED ? [] : [`--app ${quotedForPasting(app)}`]), ...settingFlags(changes)]
+  const flags = [...(app === UNCHANGED ? [] : [`--app ${quoted(app)}`]), ...settingFlags(changes)]
   return (
     <DialogForm verb="Retry" isReady onSend={retry}>
       <Text size="sm">

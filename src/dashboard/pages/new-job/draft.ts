@@ -6,10 +6,10 @@ import type { SettingWith } from '../../../model/job-settings.ts'
 import type { SentFile } from '../../connection.ts'
 import type { ListedJob, JsonSchema } from '../../data.ts'
 import { assetChoicesOf } from '../../parts/asset-fields.tsx'
-import { quotedForPasting } from '../../parts/command.tsx'
 import type { Values } from '../../parts/schema-form.tsx'
 import { commandOfJob } from './command-app.ts'
 import type { NamedFile } from './sent-files.ts'
+import { quoted } from '../../../model/shell-word.ts'
 
 export interface Draft {
   readonly name: string
@@ -224,17 +224,17 @@ export function commandOf(draft: Draft, files: readonly NamedFile[]): string {
   const { name, kind, command, app, partitioner, assembler, params, address, secret } = draft
   const { destination, config } = outputOf(draft)
   // Another user's job or template may give a local path as URL or block, which the CLI would upload.
-  const input = isAddress(address) ? [quotedForPasting(address)] : files.map(file => quotedForPasting(file.name))
+  const input = isAddress(address) ? [quoted(address)] : files.map(file => quoted(file.name))
   const block = (tag: string, missing: string): string => (/^[\w-][\w@:.-]*$/.test(tag) ? tag : missing)
   if (kind === 'command')
-    return `nightshift map ${input.length === 0 ? 'FILE' : input.join(' ')} -- ${quotedForPasting(`(${command}) < {}`)}`
+    return `nightshift map ${input.length === 0 ? 'FILE' : input.join(' ')} -- ${quoted(`(${command}) < {}`)}`
   const option = (key: string, value: unknown): string => {
     const text = typeof value === 'string' && !LIKE_JSON.test(value) ? value : JSON.stringify(value)
-    return `--param ${quotedForPasting(`${key}=${text}`)}`
+    return `--param ${quoted(`${key}=${text}`)}`
   }
   return [
     `nightshift job run --app ${block(app, 'APP')}`,
-    ...(name === '' ? [] : [`--name ${quotedForPasting(name)}`]),
+    ...(name === '' ? [] : [`--name ${quoted(name)}`]),
     ...(partitioner === 'passthrough' ? [] : [`--partitioner ${block(partitioner, 'ENGINE')}`]),
     ...(assembler === 'passthrough' ? [] : [`--assembler ${block(assembler, 'ENGINE')}`]),
     ...Object.entries(params.app).map(([key, value]) => option(`app.${key}`, value)),
@@ -243,23 +243,22 @@ export function commandOf(draft: Draft, files: readonly NamedFile[]): string {
     ...settingFlags({ ...config, assets: draft.assets }),
     ...(draft.reuse === undefined ? [] : [`--reuse ${draft.reuse}`]),
     ...input.map(file => `--input ${file}`),
-    ...(destination === undefined ? [] : [`--out ${quotedForPasting(destination)}`]),
-    ...(!isAddress(address) || secret === '' ? [] : [`--secret ${quotedForPasting(secret)}`])
+    ...(destination === undefined ? [] : [`--out ${quoted(destination)}`]),
+    ...(!isAddress(address) || secret === '' ? [] : [`--secret ${quoted(secret)}`])
   ].join(' \\\n  ')
 }
 
 /** A job's settings as options of the command line. */
 export function settingFlags({ assets = {}, ...config }: Values): readonly string[] {
   // Setting names are untrusted too.
-  const flag = (key: string): string =>
-    quotedForPasting(`--${key.replaceAll(/[A-Z]/g, letter => `-${letter.toLowerCase()}`)}`)
+  const flag = (key: string): string => quoted(`--${key.replaceAll(/[A-Z]/g, letter => `-${letter.toLowerCase()}`)}`)
   // Prevents argument injection: after a boolean flag, a value like "--out=…" would parse as an option.
   const setting = (key: string, value: string): string =>
     key === 'memoryMiB'
       ? setting('memory', `${value}M`)
-      : `${flag(key)}${/^\w/.test(value) ? ' ' : '='}${quotedForPasting(value)}`
+      : `${flag(key)}${/^\w/.test(value) ? ' ' : '='}${quoted(value)}`
   return [
-    ...Object.entries(assets as AssetChoices).map(([slot, name]) => `--asset ${quotedForPasting(`${slot}=${name}`)}`),
+    ...Object.entries(assets as AssetChoices).map(([slot, name]) => `--asset ${quoted(`${slot}=${name}`)}`),
     ...Object.entries(config).flatMap(([key, value]) =>
       value === false ? [] : [value === true ? flag(key) : setting(key, String(value))]
     )

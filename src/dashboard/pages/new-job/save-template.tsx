@@ -1,9 +1,10 @@
 import { TextInput } from '@mantine/core'
 import { useState } from 'react'
 import { act } from '../../parts/act.ts'
-import { Command, quotedForPasting } from '../../parts/command.tsx'
+import { Command } from '../../parts/command.tsx'
 import { DialogButton, DialogForm } from '../../parts/dialog.tsx'
 import type { Draft } from './draft.ts'
+import { quoted } from '../../../model/shell-word.ts'
 
 /** Saves the app, engines and parameters as a template. */
 export function SaveTemplate({ draft }: { draft: Draft }) {
@@ -33,7 +34,7 @@ function Save({ draft, onDone }: { draft: Draft; onDone: () => void }) {
       />
       <Command
         label="Run it from the CLI"
-        text={`nightshift job run --template ${quotedForPasting(id === '' ? 'NAME' : id)} --input FILE`}
+        text={`nightshift job run --template ${quoted(id === '' ? 'NAME' : id)} --input FILE`}
       />
     </DialogForm>
   )

@@ -4,7 +4,7 @@ import { useState } from 'react'
 import type { CouponView } from '../../../api/routes/wallet.ts'
 import { useApiQuery } from '../../data.ts'
 import { act } from '../../parts/act.ts'
-import { Command, quotedForPasting } from '../../parts/command.tsx'
+import { Command } from '../../parts/command.tsx'
 import { DialogButton, DialogForm } from '../../parts/dialog.tsx'
 import { DataTable } from '../../parts/data-table.tsx'
 import { Panel } from '../../parts/shell.tsx'
@@ -13,6 +13,7 @@ import { byc, moment } from '../../format.ts'
 import { AMOUNT_RULES, decimalText } from '../../number-text.ts'
 import { NumberField } from '../../parts/number-field.tsx'
 import { Form } from '../../parts/form.tsx'
+import { quoted } from '../../../model/shell-word.ts'
 
 export function RedeemButton() {
   return (
@@ -39,7 +40,7 @@ function Redeem({ onDone }: { onDone: () => void }) {
       />
       <Command
         label="CLI equivalent"
-        text={`echo ${quotedForPasting(couponCode === '' ? 'CODE' : couponCode)} | nightshift wallet coupon redeem -`}
+        text={`echo ${quoted(couponCode === '' ? 'CODE' : couponCode)} | nightshift wallet coupon redeem -`}
       />
     </DialogForm>
   )

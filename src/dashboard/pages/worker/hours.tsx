@@ -1,12 +1,12 @@
 import { Button, Group, Text } from '@mantine/core'
 import { useState } from 'react'
 import { WEEKDAYS } from '../../../model/owner-rules.ts'
-import { quotedForPasting } from '../../parts/command.tsx'
 import { PageHead, Panel } from '../../parts/shell.tsx'
 import { QueryView, MutedText } from '../../parts/states.tsx'
 import { useUnsavedQuestion } from '../../parts/unsaved.ts'
 import { saveOwnerSettings, type Schedule, useOwnerSettings } from './settings.ts'
 import { scheduleOfWeek, stateOfHour, type Week, weekByHours, weekOf, withHour } from './week.ts'
+import { quoted } from '../../../model/shell-word.ts'
 
 const HOURS = Array.from({ length: 24 }, (_, hour) => hour)
 /** Where the grid has a column for each day. */
@@ -27,7 +27,7 @@ export function WorkerHoursPage() {
         title="Hours"
         about="When this machine may work for others. Click and drag to select hours."
         commands={{
-          'Nights only': `nightshift config set schedule ${quotedForPasting('every night from 22 to 6')}`,
+          'Nights only': `nightshift config set schedule ${quoted('every night from 22 to 6')}`,
           Always: 'nightshift config set schedule always'
         }}
       />

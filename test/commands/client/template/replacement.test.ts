@@ -7,7 +7,7 @@ import {
   fill,
   type Value
 } from '../../../../src/commands/client/template/replacement.ts'
-import { quoted } from '../../../../src/util/shell-line.ts'
+import { quoted } from '../../../../src/model/shell-word.ts'
 
 const file = (path: string): Value => ({
   text: path,

@@ -1,4 +1,4 @@
-import { quoted } from '../../../../util/shell-line.ts'
+import { quoted } from '../../../../model/shell-word.ts'
 import type { PixelFormat } from './pixels.ts'
 import { numbersOf, PHOTOMETRIC, TAG, type Tags } from './tiff.ts'
 
