@@ -153,3 +153,9 @@ export interface Signer {
 export function sortable(value: number): string {
   return value.toString(16).padStart(12, '0')
 }
+
+/** Where a fetch puts a blob. */
+export interface BlobSink extends Pick<BlobStore, 'has' | 'put'> {
+  /** has the blob's size. A fetch may read into it, and `put` then gets views of it, which saves a copy */
+  readonly target?: Uint8Array | undefined
+}

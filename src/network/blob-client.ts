@@ -3,7 +3,7 @@ import { Buffer } from '#buffer'
 import { unref } from '#timers'
 import { asNightshiftError, errorMessage, NightshiftError } from '../model/errors.ts'
 import { LIMITS } from '../model/limits.ts'
-import type { BlobRef, BlobStore } from '../model/services.ts'
+import type { BlobRef, BlobSink } from '../model/services.ts'
 import { BlobReply, BlobRequest, BlobStatus } from '../protocol/blob.ts'
 import { deadline, Watchdog } from '../util/deadline.ts'
 import { isRelayed } from './addresses.ts'
@@ -43,7 +43,7 @@ export class BlobClient {
    * @throws NS_E_BLOB_MISSING, NS_E_BLOB_CORRUPT, NS_E_UNAUTHORIZED or NS_E_ABORTED; NS_E_UNREACHABLE if the peer is
    * not connected or stalls for 30 s
    */
-  async fetch(peer: string, ref: BlobRef, into: Pick<BlobStore, 'has' | 'put'>, signal: AbortSignal): Promise<void> {
+  async fetch(peer: string, ref: BlobRef, into: BlobSink, signal: AbortSignal): Promise<void> {
     if (!/^[0-9a-f]{64}$/.test(ref.sha256) || !Number.isSafeInteger(ref.size) || ref.size < 0) {
       throw new NightshiftError(
         'NS_E_PROTOCOL',
@@ -56,7 +56,7 @@ export class BlobClient {
     await this.#transfer(peer, ref, into, signal).finally(release)
   }
 
-  async #transfer(peer: string, ref: BlobRef, into: Pick<BlobStore, 'put'>, signal: AbortSignal): Promise<void> {
+  async #transfer(peer: string, ref: BlobRef, into: BlobSink, signal: AbortSignal): Promise<void> {
     const watchdog = new Watchdog(
       BLOB_STALL_TIMEOUT_MS,
       () => unreachable(peer, `no data received for ${BLOB_STALL_TIMEOUT_MS / 1000} s`),
@@ -64,7 +64,7 @@ export class BlobClient {
       this.#stop.signal
     )
     try {
-      await into.put(ref.size === 0 ? EMPTY : this.#pull(peer, ref, watchdog), {
+      await into.put(ref.size === 0 ? EMPTY : this.#pull(peer, ref, watchdog, into.target), {
         expect: ref.sha256,
         maxBytes: ref.size,
         signal: watchdog.signal
@@ -83,14 +83,14 @@ export class BlobClient {
     this.#streams.close()
   }
 
-  async *#pull(peer: string, ref: BlobRef, watchdog: Watchdog): AsyncGenerator<Uint8Array> {
+  async *#pull(peer: string, ref: BlobRef, watchdog: Watchdog, target?: Uint8Array): AsyncGenerator<Uint8Array> {
     // A cap delays the requests. Delaying the reads would let the peer send all pieces in flight at full speed.
     const inFlight = DOWNLOAD_CAP.isSet ? 1 : LIMITS.blobPiecesInFlight
     if (DOWNLOAD_CAP.isSet) await awaitBandwidth(ref, 0, watchdog)
     const { taken, length } = await this.#firstPiece(peer, ref, inFlight, watchdog)
     let finished = false
     try {
-      for await (const part of pieces(taken, peer, ref, { firstLength: length, inFlight }, watchdog)) {
+      for await (const part of pieces(taken, peer, ref, { firstLength: length, inFlight }, watchdog, target)) {
         applyReadAheadShare(taken)
         yield part
       }
@@ -136,7 +136,8 @@ async function* pieces(
   peer: string,
   ref: BlobRef,
   { firstLength, inFlight }: { readonly firstLength: number; readonly inFlight: number },
-  watchdog: Watchdog
+  watchdog: Watchdog,
+  target?: Uint8Array
 ): AsyncGenerator<Uint8Array> {
   const count = Math.ceil(ref.size / LIMITS.blobPieceBytes)
   try {
@@ -145,7 +146,9 @@ async function* pieces(
       if (piece > 0) requestPiece(taken, ref, piece + inFlight - 1)
       const length = piece === 0 ? firstLength : await readPieceLength(taken, peer, ref, piece, watchdog)
       for (let left = length; left > 0; left -= PART_BYTES) {
-        const part = Buffer.allocUnsafeSlow(Math.min(left, PART_BYTES))
+        const at = piece * LIMITS.blobPieceBytes + length - left
+        const part =
+          target?.subarray(at, at + Math.min(left, PART_BYTES)) ?? Buffer.allocUnsafeSlow(Math.min(left, PART_BYTES))
         await taken.reader.readInto(part, part.length, watchdog.signal, watchdog.progress)
         yield part
       }

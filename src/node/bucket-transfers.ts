@@ -2,7 +2,7 @@ import type { IncomingMessage } from 'node:http'
 import type { Libp2p } from '@libp2p/interface'
 import { sha256Of } from '../fs/file-hash.ts'
 import { errorMessage } from '../model/errors.ts'
-import type { BlobRef, BlobStore } from '../model/services.ts'
+import type { BlobRef, BlobSink, BlobStore } from '../model/services.ts'
 import { connectionTo } from '../network/blob-client.ts'
 import { sendJsonRequest, serveJsonRequests } from '../network/json-request.ts'
 import { type Connections, openConnections } from '../network/network-guard.ts'
@@ -86,7 +86,7 @@ export class BucketTransfers {
   }
 
   /** Gets a leased input from its bucket. Returns false if it has to come from the coordinator. */
-  async fetch(peer: string, ref: BlobRef, into: Pick<BlobStore, 'has' | 'put'>, signal: AbortSignal): Promise<boolean> {
+  async fetch(peer: string, ref: BlobRef, into: BlobSink, signal: AbortSignal): Promise<boolean> {
     const { sha256, size } = ref
     if (!this.#offered.delete(`${peer} ${sha256}`) || !this.#options.isAllowed()) return false
     if (await into.has(sha256)) return true

@@ -1,5 +1,5 @@
 import { join } from 'node:path'
-import type { BlobRef, BlobStore } from '../model/services.ts'
+import type { BlobRef, BlobSink } from '../model/services.ts'
 import type { Transport } from '../protocol/transport.ts'
 import type { OpenBlobStore } from '../storage/blob-store.ts'
 import type { ColocatedNode } from './own-cluster.ts'
@@ -27,7 +27,7 @@ export function withColocatedFetch(
  * Retries the hard link after the first piece arrives. A coordinator copies input lazily, but has the chunk as a file
  * by the time it starts sending.
  */
-function withLateLinking(blobs: OpenBlobStore, blobDir: string, ref: BlobRef): Pick<BlobStore, 'has' | 'put'> {
+function withLateLinking(blobs: OpenBlobStore, blobDir: string, ref: BlobRef): BlobSink {
   return {
     has: async sha256 => await blobs.has(sha256),
     put: async (data, options) => {

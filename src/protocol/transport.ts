@@ -1,5 +1,5 @@
 import type { Reachability } from '../model/machine.ts'
-import type { BlobRef, BlobStore } from '../model/services.ts'
+import type { BlobRef, BlobSink } from '../model/services.ts'
 import type { Variables } from '../model/task.ts'
 import type { ChannelToWorker } from './commands.ts'
 import type { Hello, Message } from './control.ts'
@@ -97,7 +97,7 @@ export interface Transport {
    * Fetches content from a peer into the store, and verifies it.
    * @throws NS_E_BLOB_MISSING, NS_E_BLOB_CORRUPT, NS_E_UNREACHABLE
    */
-  fetch: (peer: string, ref: BlobRef, into: Pick<BlobStore, 'has' | 'put'>, signal: AbortSignal) => Promise<void>
+  fetch: (peer: string, ref: BlobRef, into: BlobSink, signal: AbortSignal) => Promise<void>
   /**
    * Fetches a leased job's secrets from its coordinator.
    * @throws NS_E_UNAUTHORIZED, NS_E_UNREACHABLE

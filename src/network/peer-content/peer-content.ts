@@ -1,5 +1,5 @@
 import { errorMessage } from '../../model/errors.ts'
-import type { BlobStore } from '../../model/services.ts'
+import type { BlobSink } from '../../model/services.ts'
 import type { BlobSource } from '../blob-server.ts'
 import { type ContentName, contentSize, type PeerSource } from '../../protocol/tracker.ts'
 import type { Transport } from '../../protocol/transport.ts'
@@ -9,8 +9,6 @@ import { FILE_COST_BYTES } from './packs.ts'
 import { SlowPeerWatch } from './slow-peers.ts'
 import { TrackerSession } from './tracker-session.ts'
 import type { PinCopy } from './uploads.ts'
-
-type BlobSink = Pick<BlobStore, 'has' | 'put'>
 
 export interface WantedContent {
   readonly name: ContentName
@@ -127,6 +125,7 @@ export function countingSink(into: BlobSink, onBytes: (count: number) => void): 
     }
   }
   return {
+    target: into.target,
     has: async sha256 => await into.has(sha256),
     put: async (data, options) => await into.put(data instanceof Uint8Array ? data : count(data), options)
   }

@@ -12,6 +12,9 @@ import { requireAssetLimits } from '../../storage/pieces/listing.ts'
 import { describeLocalFiles, type HashedFile } from '../../storage/pieces/local-files.ts'
 import { cacheDirectory } from '../../util/paths.ts'
 import type { Frontend } from '../frontend.ts'
+import { isDiskLow } from '../../fs/disk-reserve.ts'
+import { orUndefined } from '../../util/fallible.ts'
+import type { LentCopies } from './lent-copies.ts'
 
 /** What git, Hugging Face's tools and file managers leave in a model's directory. None of it is data. */
 const CLUTTER = new Set(['.git', '.gitattributes', '.gitignore', '.cache', '.DS_Store', 'Thumbs.db', 'desktop.ini'])
@@ -73,16 +76,23 @@ export async function listLocalSource(
   return kept
 }
 
-/** Hashes its files, unless they are unchanged since the last time. */
+/**
+ * Hashes its files, unless they are unchanged since the last time.
+ * @param options.copies gets the large ones meanwhile
+ */
 export async function readLocalSource(
   frontend: Frontend,
   source: string,
-  options: SourceOptions & { readonly signal: AbortSignal }
+  options: SourceOptions & { readonly signal: AbortSignal; readonly copies?: LentCopies | undefined }
 ): Promise<readonly HashedFile[]> {
   const files = await listLocalSource(source, options)
+  const { copies, signal } = options
+  // the coordinator asks for room for the whole asset, without knowing of the copies
+  const hasRoom = copies !== undefined && orUndefined(() => isDiskLow(copies.dir, 2 * totalSize(files))) === false
+  const onLargeFile = hasRoom ? (file: Pick<HashedFile, 'hostPath' | 'stamp'>) => void copies.place(file) : undefined
   return await frontend.transfer(`reading ${source}`, totalSize(files), async counter => {
     let done = 0
     const onBytes = (count: number): void => counter.set((done += count))
-    return await describeLocalFiles(files, { cacheDir: cacheDirectory(), signal: options.signal, onBytes })
+    return await describeLocalFiles(files, { cacheDir: cacheDirectory(), signal, onBytes, onLargeFile })
   })
 }

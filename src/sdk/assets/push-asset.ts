@@ -17,6 +17,7 @@ import { followPull } from '../client/pull-progress.ts'
 import type { Frontend } from '../frontend.ts'
 import { listLocalSource, readLocalSource, type SourceOptions } from './local-source.ts'
 import { ASSETS_PATH, uploadTree } from './upload-tree.ts'
+import { LentCopies } from './lent-copies.ts'
 
 export interface AssetPushOptions extends SourceOptions {
   /** the stored secret for a URL or a bucket */
@@ -53,9 +54,10 @@ export async function pushAsset(
       signal
     )
   }
-  const files = await readLocalSource(frontend, source, { ...options, signal })
+  await using copies = client.dataDir === undefined ? undefined : new LentCopies(client.dataDir)
+  const files = await readLocalSource(frontend, source, { ...options, signal, copies })
   const label = basename(resolve(source)) || source
-  const version = await uploadTree(client, files, { frontend, what: `the asset ${name ?? label}`, signal })
+  const version = await uploadTree(client, files, { frontend, what: `the asset ${name ?? label}`, signal, copies })
   return await client.within(signal).post(ASSETS_PATH, { name, version, label })
 }
 

@@ -1,20 +1,15 @@
-import { randomUUID } from 'node:crypto'
-import { constants } from 'node:fs'
-import { copyFile, link, realpath } from 'node:fs/promises'
-import { join } from 'node:path'
 import type { PendingUpload } from '../../coordinator/access/assets.ts'
 import { openChecked } from '../../fs/read-file.ts'
-import { removeFile } from '../../fs/remove-tree.ts'
 import { PIECE_BYTES } from '../../model/asset.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { totalSize } from '../../model/files.ts'
 import { fileId, pieceSize } from '../../storage/pieces/listing.ts'
-import { changedMeanwhile, type HashedFile, changeStampOf } from '../../storage/pieces/local-files.ts'
+import { changedMeanwhile, type HashedFile } from '../../storage/pieces/local-files.ts'
 import { readFully } from '../../storage/pieces/piece-hashes.ts'
 import { inParallel } from '../../util/in-parallel.ts'
-import { lentDirectory } from '../../util/paths.ts'
 import type { ApiClient } from '../client/api-client.ts'
 import type { Frontend } from '../frontend.ts'
+import { LentCopies } from './lent-copies.ts'
 
 export const ASSETS_PATH = '/v1/dev/assets'
 const CONCURRENCY = 4
@@ -26,15 +21,23 @@ interface LocalPiece {
   readonly size: number
 }
 
+interface TreeUpload {
+  readonly frontend: Frontend
+  /** for the progress line */
+  readonly what: string
+  readonly signal: AbortSignal
+  /** those that were begun early */
+  readonly copies?: LentCopies | undefined
+}
+
 /**
  * Sends a coordinator the pieces of these files that it lacks. After an interruption, the next call goes on from there.
- * @param what for the progress line
  * @returns the version
  */
 export async function uploadTree(
   client: ApiClient,
   files: readonly HashedFile[],
-  { frontend, what, signal }: { readonly frontend: Frontend; readonly what: string; readonly signal: AbortSignal }
+  { frontend, what, signal, copies }: TreeUpload
 ): Promise<string> {
   const listed = files.map(({ path, size, pieces }) => ({ path, size, pieces }))
   const begin = async (canLend: boolean): Promise<PendingUpload> =>
@@ -42,7 +45,8 @@ export async function uploadTree(
   const { dataDir } = client
   let upload = await begin(dataDir !== undefined)
   if (dataDir !== undefined && upload.missing.length > 0) {
-    await lendFiles(client, dataDir, files, upload)
+    await using lent = copies ?? new LentCopies(dataDir)
+    await lendFiles(client, lent, files, upload)
     upload = await begin(false)
   }
   const { version, missing } = upload
@@ -86,36 +90,15 @@ async function sendPiece(client: ApiClient, path: string, piece: LocalPiece, sig
   }
 }
 
-/**
- * Puts large files into the data directory of the user's own coordinator, which then need not receive and hash them.
- * Whatever does not work this way is uploaded.
- */
-async function lendFiles(client: ApiClient, dataDir: string, files: readonly HashedFile[], upload: PendingUpload) {
+/** Whatever does not work this way is uploaded. */
+async function lendFiles(client: ApiClient, copies: LentCopies, files: readonly HashedFile[], upload: PendingUpload) {
   const missing = new Set(upload.missing)
   const large = files.filter(
     ({ size, start, pieces }) => size > PIECE_BYTES && start === undefined && pieces.some(it => missing.has(it))
   )
   for (const file of new Map(large.map(it => [fileId(it), it])).values()) {
-    const name = randomUUID()
-    const lent = join(lentDirectory(dataDir), name)
-    try {
-      if (await placeCopy(file, lent).catch(() => false))
-        await client.post(`${ASSETS_PATH}/uploads/${upload.version}/lent`, { path: file.path, name })
-    } finally {
-      await removeFile(lent).catch(() => undefined)
-    }
+    const name = await copies.place(file)
+    if (name !== undefined)
+      await client.post(`${ASSETS_PATH}/uploads/${upload.version}/lent`, { path: file.path, name })
   }
-}
-
-/** A user's file is copied, since training may overwrite it in place. False if it has changed since it was hashed. */
-async function placeCopy({ hostPath, stamp }: HashedFile, target: string): Promise<boolean> {
-  if (stamp === undefined) {
-    await link(await realpath(hostPath), target)
-    return true
-  }
-  await using file = await openChecked(hostPath)
-  // the descriptor's file, whatever the path leads to by now
-  const opened = process.platform === 'linux' ? `/proc/self/fd/${file.fd}` : hostPath
-  await copyFile(opened, target, constants.COPYFILE_EXCL | constants.COPYFILE_FICLONE)
-  return changeStampOf(await file.stat({ bigint: true })) === stamp
 }

@@ -3,7 +3,7 @@ import { hash } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { PIECE_BYTES } from '../../model/asset.ts'
 import { asNightshiftError, type ErrorCode, NightshiftError } from '../../model/errors.ts'
-import type { BlobRef, BlobStore } from '../../model/services.ts'
+import type { BlobRef, BlobSink } from '../../model/services.ts'
 import type { RangeReader } from '../../model/task.ts'
 import { type Backoff, backoff } from '../../util/backoff.ts'
 import { Watchdog } from '../../util/deadline.ts'
@@ -15,11 +15,9 @@ import type { PiecedFile } from './pieced-file.ts'
 import type { TreeStore } from './tree-store.ts'
 import type { Tree } from './tree.ts'
 
-export type PieceSink = Pick<BlobStore, 'has' | 'put'>
-
 export interface PieceSources {
   /** fetches a listing or a piece; the sink verifies it */
-  readonly fetch: (ref: BlobRef, into: PieceSink, signal: AbortSignal) => Promise<void>
+  readonly fetch: (ref: BlobRef, into: BlobSink, signal: AbortSignal) => Promise<void>
   /** tried first, if the file with this path has one */
   readonly origin?: ((path: string) => RangeReader | undefined) | undefined
   readonly onOriginFailure?: (error: unknown) => void
@@ -91,14 +89,15 @@ function sinkInto(
   ref: BlobRef,
   keep: () => Promise<void>,
   onLength?: (length: number) => void
-): PieceSink {
+): BlobSink {
   return {
+    target: buffer,
     has: () => Promise.resolve(false),
     put: async data => {
       let length = 0
       for await (const part of data instanceof Uint8Array ? [data] : data) {
         if (length + part.length > buffer.length) throw new NightshiftError('NS_E_BLOB_CORRUPT', 'a piece is too long')
-        buffer.set(part, length)
+        if (part.buffer !== buffer.buffer) buffer.set(part, length)
         length += part.length
         onLength?.(length)
       }

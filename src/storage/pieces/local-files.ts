@@ -24,6 +24,8 @@ interface DescribeOptions {
   readonly cacheDir?: string | undefined
   readonly signal: AbortSignal
   readonly onBytes?: (count: number) => void
+  /** called before a file of several pieces is hashed */
+  readonly onLargeFile?: ((file: Pick<HashedFile, 'hostPath' | 'stamp'>) => void) | undefined
 }
 
 /** A write within the same tick of the file system's clock would go unnoticed. */
@@ -41,7 +43,7 @@ export async function describeLocalFiles(
   return await Array.fromAsync(files, async ({ path, hostPath }) => ({ path, ...(await describe(hostPath, options)) }))
 }
 
-async function describe(hostPath: string, { cacheDir, signal, onBytes }: DescribeOptions) {
+async function describe(hostPath: string, { cacheDir, signal, onBytes, onLargeFile }: DescribeOptions) {
   await using file = await openChecked(hostPath)
   const before = await file.stat({ bigint: true })
   const [size, stamp] = [Number(before.size), changeStampOf(before)]
@@ -54,6 +56,7 @@ async function describe(hostPath: string, { cacheDir, signal, onBytes }: Describ
     onBytes?.(size)
     return { hostPath, size, stamp, pieces: known.pieces }
   }
+  if (size > PIECE_BYTES) onLargeFile?.({ hostPath, stamp })
   const isSettled = Date.now() - Number(before.ctimeMs) > SETTLED_MS
   const pieces = await hashPieces(file, size, { signal, onBytes })
   if (changeStampOf(await file.stat({ bigint: true })) !== stamp) throw changedMeanwhile(hostPath)
