@@ -1,4 +1,4 @@
-import { statfs } from 'node:fs/promises'
+import { statfsSync } from 'node:fs'
 import { setTimeout as delay } from 'node:timers/promises'
 import { createSemaphore } from '../util/limits/semaphore.ts'
 import { NightshiftError } from '../model/errors.ts'
@@ -11,7 +11,7 @@ export const RESERVE_BYTES = LIMITS.diskReserveBytes
 export const DISK_CHECK_INTERVAL_BYTES = 8 * 1024 * 1024
 
 export async function freeBytes(dir: string): Promise<number> {
-  const { bavail, bsize } = await statfs(dir)
+  const { bavail, bsize } = statfsSync(dir)
   return Math.min(bavail * bsize, scratchBytesLeft(dir))
 }
 
@@ -21,7 +21,7 @@ const MIN_DATABASE_INODES = 32
 
 /** Bytes a database may still write. Negative if it must wait, which only other programs can cause. */
 export async function databaseBytesLeft(dir: string): Promise<number> {
-  const { bavail, bsize, files, ffree } = await statfs(dir)
+  const { bavail, bsize, files, ffree } = statfsSync(dir)
   return files > 0 && ffree < MIN_DATABASE_INODES ? -1 : bavail * bsize - MIN_DATABASE_BYTES
 }
 
@@ -34,8 +34,8 @@ export async function requireDatabaseSpace(dir: string): Promise<void> {
 const RESERVE_INODES = 50_000
 
 /** Whether a write of `pendingBytes` bytes and `pendingFiles` inodes would cut into the reserve. */
-export async function isDiskLow(dir: string, pendingBytes = 0, pendingFiles = 0): Promise<boolean> {
-  const { bavail, bsize, files, ffree } = await statfs(dir)
+export function isDiskLow(dir: string, pendingBytes = 0, pendingFiles = 0): boolean {
+  const { bavail, bsize, files, ffree } = statfsSync(dir)
   return (
     Math.min(bavail * bsize, scratchBytesLeft(dir)) - pendingBytes < RESERVE_BYTES ||
     (files > 0 && ffree - pendingFiles < Math.min(RESERVE_INODES, files / 20))
@@ -47,7 +47,7 @@ const MIN_FILE_BYTES = 16 * 1024
 
 /** Free space, capped by the free inodes so that the reserve covers those too. */
 async function usableBytes(dir: string): Promise<number> {
-  const { bavail, bsize, files, ffree } = await statfs(dir)
+  const { bavail, bsize, files, ffree } = statfsSync(dir)
   // Reserve at most 5% of the inodes.
   const bytesPerInode = Math.max(MIN_FILE_BYTES, RESERVE_BYTES / (files / 20))
   return Math.min(bavail * bsize, scratchBytesLeft(dir), files > 0 ? ffree * bytesPerInode : Infinity)

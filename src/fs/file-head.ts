@@ -1,8 +1,12 @@
-import { open } from 'node:fs/promises'
+import { closeSync, openSync, readSync } from 'node:fs'
 
-/** The first bytes of a file; fewer if it is shorter. */
-export async function fileHead(path: string, bytes: number): Promise<Buffer> {
-  await using file = await open(path)
-  const { buffer, bytesRead } = await file.read(Buffer.alloc(bytes), 0, bytes, 0)
-  return buffer.subarray(0, bytesRead)
+/** The first bytes of a regular file; fewer if it is shorter. */
+export function fileHead(path: string, bytes: number): Buffer {
+  const buffer = Buffer.alloc(bytes)
+  const fd = openSync(path, 'r')
+  try {
+    return buffer.subarray(0, readSync(fd, buffer, 0, bytes, 0))
+  } finally {
+    closeSync(fd)
+  }
 }

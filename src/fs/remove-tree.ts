@@ -1,5 +1,5 @@
 import type { ExecFileException } from 'node:child_process'
-import { existsSync } from 'node:fs'
+import { type Dirent, existsSync, lstatSync, opendirSync, rmdirSync, unlinkSync } from 'node:fs'
 import { opendir, rm, rmdir, unlink } from 'node:fs/promises'
 import { basename, dirname, isAbsolute, join } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
@@ -27,30 +27,55 @@ const MAX_IN_PROCESS_ENTRIES = 512
  */
 export async function removeDirectory(path: string, { mayChange = false } = {}): Promise<void> {
   // Node's `rm` stats all entries at once; 100,000 of them block the event loop for seconds.
-  const isGone = await rmdir(path).then(
-    () => true,
-    // A symlink fails with another code and is not followed.
-    async ({ code }: NodeJS.ErrnoException) =>
-      code === 'ENOENT' || (code === 'ENOTEMPTY' && (await removeInProcess(path, mayChange).catch(() => false)))
-  )
+  const isGone = await (mayChange ? removeChanging(path) : removeSettled(path)).catch(() => false)
   if (!isGone) await removeTree(path)
 }
 
-/** @returns false, removing nothing, if there are too many entries or a subdirectory could become a symlink */
-async function removeInProcess(root: string, mayChange: boolean): Promise<boolean> {
+/** @returns false, removing nothing, if there are too many entries or a subdirectory, which could become a symlink */
+async function removeChanging(dir: string): Promise<boolean> {
+  // A symlink fails with another code and is not followed.
+  const code = await rmdir(dir).catch((error: NodeJS.ErrnoException) => error.code)
+  if (code !== 'ENOTEMPTY') return code === undefined || code === 'ENOENT'
+  const files: string[] = []
+  for await (const entry of await opendir(dir)) {
+    if (files.length === MAX_IN_PROCESS_ENTRIES || entry.isDirectory() || isUndecodable(entry)) return false
+    files.push(join(dir, entry.name))
+  }
+  await Promise.all(files.map(async file => await unlink(file)))
+  await rmdir(dir)
+  return true
+}
+
+/** Freeing a larger file would hold up the event loop for longer than a trip to the thread pool takes. */
+const MAX_SYNC_BYTES = 1024 ** 2
+
+/**
+ * Mostly synchronous, since no process can block these calls.
+ * @returns false, removing nothing, if there are too many entries
+ */
+async function removeSettled(root: string): Promise<boolean> {
+  const info = lstatSync(root, { throwIfNoEntry: false })
+  if (info?.isDirectory() !== true) return info === undefined
   const [dirs, files]: [string[], string[]] = [[root], []]
   for (const dir of dirs) {
-    for await (const entry of await opendir(dir)) {
-      // A name that is not valid UTF-8 cannot be traversed here.
-      if (dirs.length + files.length > MAX_IN_PROCESS_ENTRIES || entry.name.includes('\uFFFD')) return false
-      if (mayChange && entry.isDirectory()) return false
+    using opened = opendirSync(dir)
+    for (let entry = opened.readSync(); entry !== null; entry = opened.readSync()) {
+      if (dirs.length + files.length > MAX_IN_PROCESS_ENTRIES || isUndecodable(entry)) return false
       const kind = entry.isDirectory() ? dirs : files
       kind.push(join(dir, entry.name))
     }
   }
-  await Promise.all(files.map(async file => await unlink(file)))
-  for (const dir of dirs.reverse()) await rmdir(dir)
+  for (const file of files) {
+    if (lstatSync(file).size > MAX_SYNC_BYTES) await unlink(file)
+    else unlinkSync(file)
+  }
+  for (const dir of dirs.reverse()) rmdirSync(dir)
   return true
+}
+
+/** A name that is not valid UTF-8 cannot be used here. */
+function isUndecodable({ name }: Dirent): boolean {
+  return name.includes('\uFFFD')
 }
 
 /** Removes a directory that a malicious app may have filled and may still be modifying. */

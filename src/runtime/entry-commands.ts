@@ -4,6 +4,7 @@ import type { Task, TaskIo } from '../model/task.ts'
 import type { TaskDirs } from './task-dirs.ts'
 import { APP_DIR } from './task-layout.ts'
 import { fileHead } from '../fs/file-head.ts'
+import { orUndefined } from '../util/fallible.ts'
 
 type Command = readonly string[]
 
@@ -24,13 +25,13 @@ const MAX_SHEBANG_BYTES = 256
  * Commands that run a task's entry script, best first. The image's own entrypoint is not used.
  * @param dirs of the task
  */
-export async function entryCommandsOf(task: Task, { mounts }: TaskDirs): Promise<readonly Command[]> {
+export function entryCommandsOf(task: Task, { mounts }: TaskDirs): readonly Command[] {
   const { entrypoint } = task
   const app = mounts.find(({ target }) => target === APP_DIR)
   const isRead = app !== undefined && isShellScript(entrypoint) && pathProblem(entrypoint) === undefined
   return entryCommands(
     entrypoint,
-    isRead ? await fileHead(join(app.host, entrypoint), MAX_SHEBANG_BYTES).then(String, () => '') : ''
+    isRead ? orUndefined(() => String(fileHead(join(app.host, entrypoint), MAX_SHEBANG_BYTES))) : ''
   )
 }
 

@@ -1,6 +1,6 @@
 import { randomUUID } from 'node:crypto'
-import { constants, type Dirent } from 'node:fs'
-import { chown, lstat, mkdir, open, opendir, readdir, readlink } from 'node:fs/promises'
+import { constants, type Dirent, mkdirSync } from 'node:fs'
+import { chown, lstat, open, opendir, readdir, readlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { comparePaths, pathProblem } from '../model/paths.ts'
 import type { Limits, TaskIo } from '../model/task.ts'
@@ -23,8 +23,13 @@ export const EXTRA_ENTRIES = 4096
 export interface ResultArea {
   /** host path */
   readonly path: string
-  /** Returns the exceeded quota, if any. Poll it while the task runs. */
-  fullness: () => Promise<ExceededQuota | undefined>
+  /** no process of a task that has ended can change it, or block a call on it */
+  readonly endsWithTask: boolean
+  /**
+   * Returns the exceeded quota, if any. Poll it while the task runs.
+   * @param isEmptied the directory itself needs no scan
+   */
+  fullness: (isEmptied?: boolean) => Promise<ExceededQuota | undefined>
 }
 
 interface AreaSize {
@@ -50,10 +55,13 @@ export function fileSizeRlimit({ outputBytes, memoryMiB, cacheBytes = 0 }: Limit
 export class ResultAreas {
   readonly #dir: string
   readonly #owner: Owner
+  readonly #mayChange: boolean
   /** last measured bytes, by path */
   readonly #usedBytes = new Map<string, number>()
 
-  constructor(dir: string, owner: Owner) {
+  /** @param mayChange a task's processes can outlive it, as a container does that its engine considers dead */
+  constructor(dir: string, owner: Owner, { mayChange = true } = {}) {
+    this.#mayChange = mayChange
     this.#dir = dir
     this.#owner = owner
   }
@@ -65,21 +73,24 @@ export class ResultAreas {
 
   async acquire(size: AreaSize): Promise<ResultArea> {
     const path = join(this.#dir, randomUUID())
-    await mkdir(path, { mode: 0o755 })
+    mkdirSync(path, { mode: 0o755 })
     if (process.getuid?.() === 0) await chown(path, this.#owner.uid, this.#owner.gid)
     this.#usedBytes.set(path, 0)
     const onMeasured = (bytes: number): void => {
       // a scan may finish after the task
       if (this.#usedBytes.has(path)) this.#usedBytes.set(path, bytes)
     }
-    return { path, fullness: async () => await measure(path, size, onMeasured) }
+    const fullness: ResultArea['fullness'] = async (isEmptied = false) => {
+      if (isDiskLow(path)) return 'disk'
+      return isEmptied ? undefined : await measure(path, size, onMeasured)
+    }
+    return { path, endsWithTask: !this.#mayChange, fullness }
   }
 
   /** Removes the area of a task that has ended. */
   async release({ path }: ResultArea): Promise<void> {
     this.#usedBytes.delete(path)
-    // a container that its engine considers dead may still run, and the node cannot always kill it
-    await removeDirectory(path, { mayChange: true })
+    await removeDirectory(path, { mayChange: this.#mayChange })
   }
 }
 
@@ -89,7 +100,6 @@ async function measure(
   size: AreaSize,
   onMeasured: (bytes: number) => void
 ): Promise<ExceededQuota | undefined> {
-  if (await isDiskLow(root)) return 'disk'
   let files = 0
   let bytes = 0
   try {

@@ -94,7 +94,7 @@ export class RunWatch {
     this.#repeat(async () => await checkLimiter(async () => (this.#isOver ? undefined : await program.check())))
     // separate loops, because an app can stall `check` for minutes
     this.#repeat(async () => await this.#limitCores())
-    this.#repeat(async () => ((await isDiskLow(program.dir)) ? resultQuotaFailure('disk', limits) : undefined))
+    this.#repeat(async () => (isDiskLow(program.dir) ? resultQuotaFailure('disk', limits) : undefined))
   }
 
   /** Excludes pauses. */

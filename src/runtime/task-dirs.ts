@@ -1,5 +1,5 @@
 import { randomUUID } from 'node:crypto'
-import { constants } from 'node:fs'
+import { chmodSync, constants, mkdirSync, writeFileSync } from 'node:fs'
 import { chmod, copyFile, link, mkdir, rename, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
@@ -15,6 +15,7 @@ import { APP_DIR, CHECKPOINT_DIR, SHARED_CACHE_DIR, taskLayout, USER_CACHE_DIR }
 import { fileBytes } from '../fs/read-file.ts'
 import { ASSETS_DIR } from '../model/asset.ts'
 import { AssetDirs } from './asset-dirs.ts'
+import { SMALL_BLOB_BYTES } from '../model/services.ts'
 
 /** A host directory and its path in the sandbox. */
 export interface Mount {
@@ -63,8 +64,8 @@ export async function createTaskDirs(
     undo.push(async () => await apps.release(task.bundleKey))
     const area = await areas.acquire({ bytes: task.limits.outputBytes, files: task.limits.outputFiles })
     undo.push(async () => await areas.release(area))
-    await makeTraversableDir(inputs)
-    await makeTraversableDir(dir)
+    makeTraversableDir(inputs)
+    makeTraversableDir(dir)
     const options = { share: copies !== true, signal }
     await placeFiles(join(dir, 'input'), task.input.files, options)
     const assets = task.assets && (await apps.assets.acquire(task.assets, copies !== true))
@@ -80,8 +81,8 @@ export async function createTaskDirs(
       extra: name => join(dir, name),
       addInput: async file => await placeFile(join(dir, 'input', file.path), file, options.share)
     })
-    const fullness: ResultArea['fullness'] = async () => {
-      const exceeded = (await area.fullness()) ?? (await cache?.overflow())
+    const fullness: ResultArea['fullness'] = async isEmptied => {
+      const exceeded = (await area.fullness(isEmptied)) ?? (await cache?.overflow())
       return exceeded ?? ((await checkpoint?.isFull()) === true ? 'checkpoint' : undefined)
     }
     return {
@@ -116,9 +117,9 @@ async function createCheckpointArea(areas: ResultAreas, bytes: number): Promise<
 }
 
 /** Creates a directory that other users can traverse but not list, regardless of umask. */
-export async function makeTraversableDir(path: string): Promise<void> {
-  await mkdir(path, { recursive: true })
-  await chmod(path, 0o711)
+export function makeTraversableDir(path: string): void {
+  mkdirSync(path, { recursive: true })
+  chmodSync(path, 0o711)
 }
 
 /** Limits of the app directory cache. */
@@ -143,8 +144,8 @@ async function placeFiles(
       'NS_E_TOO_LARGE',
       `its files are in ${dirs} directories, ${LIMITS.directories} are allowed`
     )
-  await mkdir(dir, { recursive: true, mode: 0o755 })
-  await chmod(dir, 0o755)
+  mkdirSync(dir, { recursive: true, mode: 0o755 })
+  chmodSync(dir, 0o755)
   const made = new Set([dir])
   for (const file of files) {
     options.signal?.throwIfAborted()
@@ -176,8 +177,12 @@ async function placeFile(path: string, file: InputFile, share: boolean, linkMode
   const content = await readContent(file)
   if (content instanceof Uint8Array || content.isUserPath === true) {
     const data = content instanceof Uint8Array ? content : fileBytes(content.hostPath, { highWaterMark: 1024 ** 2 })
-    await withinDisk(path, file.size, async () => await writeFile(path, data, { flag: 'wx' }))
-    await chmod(path, 0o555)
+    await withinDisk(path, file.size, async () => {
+      // a trip to the thread pool costs more than so small a write
+      if (data instanceof Uint8Array && data.length <= SMALL_BLOB_BYTES) writeFileSync(path, data, { flag: 'wx' })
+      else await writeFile(path, data, { flag: 'wx' })
+    })
+    chmodSync(path, 0o555)
     return
   }
   if (share && content.isStored === true) {
@@ -205,7 +210,7 @@ let copying = 0
 async function withinDisk(path: string, bytes: number, copy: () => Promise<void>): Promise<void> {
   copying += bytes
   try {
-    if (await isDiskLow(dirname(path), copying)) throw new TaskFailure(diskFull(Math.floor(RESERVE_BYTES / 1024 ** 2)))
+    if (isDiskLow(dirname(path), copying)) throw new TaskFailure(diskFull(Math.floor(RESERVE_BYTES / 1024 ** 2)))
     await copy()
   } finally {
     copying -= bytes
@@ -271,7 +276,7 @@ export class AppDirCache {
   async #make(bundle: readonly InputFile[], onPlaced: (names: number) => void, share = false): Promise<string> {
     const path = join(this.#dir, randomUUID())
     const building = `${path}.new`
-    await makeTraversableDir(this.#dir)
+    makeTraversableDir(this.#dir)
     try {
       onPlaced(await placeFiles(building, bundle, { share, linkMode: 0o555 }))
       await rename(building, path)

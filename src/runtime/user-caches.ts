@@ -109,7 +109,7 @@ export class UserCaches {
     // also for a known one: deleting the directory is how the owner clears it
     if (!existsSync(cache.path)) {
       await mkdir(dirname(this.#dir), { recursive: true, mode: 0o700 })
-      await makeTraversableDir(this.#dir)
+      makeTraversableDir(this.#dir)
       await mkdir(cache.path)
     }
     // Containers may run under another uid. The scratch directory keeps other local users out.

@@ -118,3 +118,8 @@ export async function collectBytes(
   }
   return queue.takeAll()
 }
+
+/** Far cheaper than `Readable.from`. */
+export async function* streamOf(bytes: Uint8Array): AsyncGenerator<Uint8Array> {
+  yield bytes
+}

@@ -1,5 +1,5 @@
 // Every V8 flag that is set at run time. Flags are process-wide, so embedded nodes set none.
-// They were tuned on Node 20: rerun the noop and memory benchmarks when the supported version changes.
+// When the supported version changes, compare `npm run bench table host` and `memory` with and without them.
 import { constants, PerformanceObserver } from 'node:perf_hooks'
 import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 

@@ -11,6 +11,7 @@ import { RunnerProcess } from '../../src/runtime/sandbox/runner-process.ts'
 import type { Executor, RunGate } from '../../src/model/task.ts'
 import { createWasmExecutor } from '../../src/runtime/wasm/wasm-executor.ts'
 import { cacheDir, MIB, pythonTask, run as runTask, wasmTask } from './support/tasks.ts'
+import { LaunchShells } from '../../src/runtime/programs/launch-shells.ts'
 
 class Gate implements RunGate {
   isOpen = true
@@ -147,12 +148,14 @@ describe.runIf(process.platform === 'linux')('a paused program without a cgroup'
       {
         limits: { wallMs, memoryMiB: 64, outputBytes: 1000, outputFiles: 1, logBytes: 1000 },
         processes: 100,
-        areas: [{ path: tmpdir(), fullness: () => Promise.resolve(undefined) }],
+        areas: [{ path: tmpdir(), endsWithTask: false, fullness: () => Promise.resolve(undefined) }],
         logs,
         signal: new AbortController().signal,
         gate,
         groups: undefined,
         cores: () => 1,
+        shells: new LaunchShells(tmpdir()),
+        owner: '',
         niceness: 0
       }
     )

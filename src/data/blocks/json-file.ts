@@ -91,7 +91,10 @@ const OPTIONS = {
   strict: false,
   verbose: true,
   unicode: false,
-  logger: false
+  logger: false,
+  // the schemas are our own, and both would double the time that every command spends on compiling
+  validateSchema: false,
+  code: { optimize: false }
 } as const
 
 /**

@@ -54,8 +54,9 @@ export async function prepareStart({ task, image, dirs, overlay, areas }: StartI
   const plan = plans.get(image) ?? (await planCopies(originals, copies, image.volumes))
   plans.set(image, plan)
   const made = await makeCopies(originals, new Map([...plan].filter(([path]) => isVisible(path))), areas, task.limits)
-  const fullness: ResultArea['fullness'] = async () =>
-    (await dirs.area.fullness()) ?? (((await made.area.fullness()) ?? 'disk') === 'disk' ? undefined : 'volume')
+  const fullness: ResultArea['fullness'] = async isEmptied =>
+    (await dirs.area.fullness(isEmptied)) ??
+    (((await made.area.fullness()) ?? 'disk') === 'disk' ? undefined : 'volume')
   return {
     ...start,
     mounts: [...made.mounts, ...start.mounts],

@@ -34,6 +34,7 @@ import { containerGpuLimits } from '../gpus/containers.ts'
 import { CAN_PIN_PROGRAMS } from '../programs/cpu-affinity.ts'
 import { imageArchitecture } from '../../model/machine.ts'
 import { NO_NETWORK_NAMESPACE } from './exposure.ts'
+import { LaunchShells } from '../programs/launch-shells.ts'
 
 const COMMAND_TIMEOUT_MS = 10_000
 
@@ -51,6 +52,7 @@ interface Start {
 export class DirectContainers implements ContainerBackend {
   readonly images: TaskImages
   readonly areas: ResultAreas
+  readonly #shells: LaunchShells
   readonly #options: BackendOptions
   readonly #shared: SharedDir
   readonly #store: DirectoryImageStore
@@ -71,6 +73,7 @@ export class DirectContainers implements ContainerBackend {
     this.#store = store
     this.images = images
     this.areas = areas
+    this.#shells = new LaunchShells(join(shared.path, 'shells'))
     this.#groups = groups
     this.#apps = containerApps(shared.path, options.rules)
   }
@@ -106,7 +109,7 @@ export class DirectContainers implements ContainerBackend {
     try {
       // kills a crashed node's apps, which must happen before their directories are removed
       const groups = await ControlGroups.open()
-      const areas = await openScratch(shared.path, OWNER, isRoot ? OWNER.gid : undefined)
+      const areas = await openScratch(shared.path, OWNER, { group: isRoot ? OWNER.gid : undefined, mayChange: false })
       const store = await DirectoryImageStore.open(join(shared.path, UNPACKED_IMAGES_DIR), isRoot ? OWNER : undefined)
       const images = await TaskImages.open({ store, rules, names: imageNames, dir: shared.path, log })
       return new DirectContainers(options, shared, store, images, areas, groups)
@@ -186,6 +189,7 @@ export class DirectContainers implements ContainerBackend {
 
   async close(): Promise<void> {
     this.images.close()
+    await this.#shells.close()
     await this.#apps.assets.close()
     await this.#shared.close()
   }
@@ -198,7 +202,7 @@ export class DirectContainers implements ContainerBackend {
   ): Promise<TaskOutcome> {
     let why = ''
     let spentMs = 0
-    const commands = await entryCommandsOf(task, dirs)
+    const commands = entryCommandsOf(task, dirs)
     for (const command of commands) {
       noteFallback(commands, command, io)
       const start = await prepareStart({ task, image, dirs, overlay: dirs.overlay, areas: this.areas })
@@ -238,6 +242,8 @@ export class DirectContainers implements ContainerBackend {
         cpus: task.cpus,
         onCpu: io.onCpu,
         niceness: niceness?.() ?? 0,
+        shells: this.#shells,
+        owner: `${io.tenant} ${task.bundleKey}`,
         onStart: io.onStart,
         isTrusted: task.isTrusted,
         gate: io.gate,

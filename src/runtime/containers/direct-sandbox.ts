@@ -1,7 +1,7 @@
 import type { Limits, Variables } from '../../model/task.ts'
 import { MIB } from '../../model/units.ts'
 import type { ControlGroup } from '../programs/control-groups.ts'
-import type { ProgramCommand } from '../programs/program-run.ts'
+import type { ProgramCommand } from '../programs/launch.ts'
 import { bubblewrapFor, programSandbox } from '../sandbox/bubblewrap.ts'
 import type { Mount } from '../task-dirs.ts'
 import { APP_DIR } from '../task-layout.ts'

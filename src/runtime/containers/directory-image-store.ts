@@ -66,9 +66,9 @@ export class DirectoryImageStore implements ImageStore {
   /** Removes what a crash has left, and images of an earlier layout or with an unreadable record. */
   static async open(dir: string, reader?: ImageUser): Promise<DirectoryImageStore> {
     const store = new DirectoryImageStore(dir, reader)
-    await makeTraversableDir(dir)
+    makeTraversableDir(dir)
     for (const folder of [store.#layers, store.#images]) {
-      await makeTraversableDir(folder)
+      makeTraversableDir(folder)
       for (const name of await readdir(folder)) if (!HASH.test(name)) await removeTree(join(folder, name))
     }
     for (const key of await readdir(store.#images)) {
@@ -153,7 +153,7 @@ export class DirectoryImageStore implements ImageStore {
     const building = join(this.#images, `${image.config.sha256}.${randomUUID()}`)
     try {
       await removeTree(building)
-      await makeTraversableDir(building)
+      makeTraversableDir(building)
       const { setup, rootBytes } = await this.#writeRoot(join(building, 'root'), layers, config, chargeInode, signal)
       // count the metadata record too
       const bytes = rootBytes + Buffer.byteLength(JSON.stringify([setup, layers]))

@@ -23,6 +23,7 @@ import type {
   CachedTaskImage,
   ReadyImage
 } from './image-store.ts'
+import { orUndefined } from '../../util/fallible.ts'
 
 /** Repository for task images, tagged by config hash. */
 const REPOSITORY = 'localhost/nightshift/image'
@@ -291,13 +292,13 @@ export class EngineImageStore implements ImageStore {
       kept += unpackedBytes()
       if (name === 'podman') copied += Math.max(sentBytes, unpackedBytes())
     }
-    const checks = [
-      isDiskLow(dataDir, kept + copied, keptFiles),
-      ...(containerdDir === undefined ? [] : [isDiskLow(containerdDir, kept, keptFiles)]),
-      ...(copied > 0 ? [isDiskLow(PODMAN_SPOOL_DIR, copied)] : [])
-    ]
     // the check fails for an engine in a VM, whose disk is not visible here
-    const areLow = await Promise.all(checks.map(async check => await check.catch(() => false)))
+    const isLow: typeof isDiskLow = (...needs) => orUndefined(() => isDiskLow(...needs)) ?? false
+    const areLow = [
+      isLow(dataDir, kept + copied, keptFiles),
+      ...(containerdDir === undefined ? [] : [isLow(containerdDir, kept, keptFiles)]),
+      ...(copied > 0 ? [isLow(PODMAN_SPOOL_DIR, copied)] : [])
+    ]
     if (areLow.includes(true)) throw new TaskFailure(diskFull(Math.floor(RESERVE_BYTES / 1024 ** 2)))
   }
 

@@ -315,12 +315,11 @@ export class TaskImages {
   async #withDiskGuard(signal: AbortSignal, load: (signal: AbortSignal) => Promise<void>): Promise<void> {
     const full = new AbortController()
     const timer = setInterval(() => {
-      isDiskLow(this.#options.dir).then(
-        isLow => {
-          if (isLow) full.abort(new TaskFailure(diskFull(roundedMib(RESERVE_BYTES))))
-        },
-        (error: unknown) => full.abort(error)
-      )
+      try {
+        if (isDiskLow(this.#options.dir)) full.abort(new TaskFailure(diskFull(roundedMib(RESERVE_BYTES))))
+      } catch (error) {
+        full.abort(error)
+      }
     }, DISK_POLL_MS)
     try {
       await load(AbortSignal.any([signal, full.signal]))

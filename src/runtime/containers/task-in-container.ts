@@ -129,7 +129,7 @@ class ContainerRun {
     let spentMs = 0
     try {
       const overlay = await this.#overlay()
-      const commands = await entryCommandsOf(task, dirs)
+      const commands = entryCommandsOf(task, dirs)
       for (const command of commands) {
         noteFallback(commands, command, io)
         const start = await prepareStart({ task, image, dirs, overlay, areas: workspace.areas })

@@ -21,7 +21,11 @@ import { removeStaleSelfTestImages } from './self-test.ts'
  * Clears the scratch directory, except for images and caches, and creates the results directory.
  * @param group the only group allowed to traverse it
  */
-export async function openScratch(dir: string, owner: Owner, group?: number): Promise<ResultAreas> {
+export async function openScratch(
+  dir: string,
+  owner: Owner,
+  { group, mayChange = true }: { readonly group?: number | undefined; readonly mayChange?: boolean } = {}
+): Promise<ResultAreas> {
   await mkdir(dir, { recursive: true })
   // it may be a symlink to a world-readable disk, and the process list reveals task paths
   if (group !== undefined) await chown(dir, -1, group)
@@ -29,8 +33,8 @@ export async function openScratch(dir: string, owner: Owner, group?: number): Pr
   for (const name of await readdir(dir))
     if (name !== UNPACKED_IMAGES_DIR && name !== USER_CACHES_SUBDIR) await removeTree(join(dir, name))
   const results = join(dir, CONTAINER_RESULTS_DIR)
-  await makeTraversableDir(results)
-  return new ResultAreas(results, owner)
+  makeTraversableDir(results)
+  return new ResultAreas(results, owner, { mayChange })
 }
 
 /**

@@ -22,9 +22,11 @@ import { ControlGroups } from '../programs/control-groups.ts'
 import { hostCommand, type HostRun, writeSyntheticEtc } from './host-sandbox.ts'
 import { type FoundProgram, MachinePrograms } from './machine-programs.ts'
 import { type ProgramEnd, programOutcome } from '../programs/program-outcome.ts'
-import { missingProgram, type ProgramCommand, runProgram } from '../programs/program-run.ts'
+import { missingProgram, runProgram } from '../programs/program-run.ts'
 import { GpuPool } from '../gpus/pool.ts'
 import { RootedDir } from '../../fs/rooted-dir.ts'
+import type { ProgramCommand } from '../programs/launch.ts'
+import { LaunchShells } from '../programs/launch-shells.ts'
 
 /** Processes and threads of one task. */
 const MAX_PROCESSES = 1024
@@ -86,6 +88,7 @@ class MachineExecutor implements Executor {
   readonly #apps: AppDirCache
   readonly #results: ResultAreas
   readonly #tmp: ResultAreas
+  readonly #shells: LaunchShells
 
   constructor(options: HostExecutorOptions, dir: string, groups: ControlGroups | undefined) {
     this.#options = options
@@ -96,9 +99,11 @@ class MachineExecutor implements Executor {
     this.#gpus = options.gpus ?? new GpuPool()
     this.#slots = new Limiter(options.slots)
     this.#apps = new AppDirCache(join(dir, 'apps'))
+    this.#shells = new LaunchShells(join(dir, 'shells'))
     const owner = { uid: process.getuid?.() ?? 0, gid: process.getgid?.() ?? 0 }
-    this.#results = new ResultAreas(join(dir, 'results'), owner)
-    this.#tmp = new ResultAreas(join(dir, 'tmp'), owner)
+    const survivors = { mayChange: this.isolation !== 'namespaces' }
+    this.#results = new ResultAreas(join(dir, 'results'), owner, survivors)
+    this.#tmp = new ResultAreas(join(dir, 'tmp'), owner, survivors)
   }
 
   async tools(): Promise<MachineTools> {
@@ -125,6 +130,7 @@ class MachineExecutor implements Executor {
 
   async close(): Promise<void> {
     await this.#tasks.close()
+    await this.#shells.close()
     if (this.#loss() === undefined) await removeTree(this.#dir)
   }
 
@@ -137,7 +143,7 @@ class MachineExecutor implements Executor {
     const services = { inputs: join(this.#dir, 'inputs'), apps: this.#apps, areas: this.#results }
     const dirs = await createTaskDirs(task, { ...services, copies: this.isolation !== 'namespaces' }, io.signal)
     try {
-      const start = await this.#resolveEntrypoint(task.entrypoint, await entryCommandsOf(task, dirs), io)
+      const start = await this.#resolveEntrypoint(task.entrypoint, entryCommandsOf(task, dirs), io)
       if ('failureClass' in start) return withoutRun(start)
       const others = await Promise.all(host.programs.map(async name => await this.#programs.find(name)))
       const programs = [start.program, ...others.filter(found => found !== undefined)]
@@ -208,6 +214,8 @@ class MachineExecutor implements Executor {
       cores: () => Math.min(Math.max(run.host.cores ?? 0, cores / slots), cores, io.cores?.() ?? cores),
       cpus: task.cpus,
       niceness: niceness?.() ?? 0,
+      shells: this.#shells,
+      owner: `${io.tenant} ${task.bundleKey}`,
       onStart: io.onStart,
       isTrusted: task.isTrusted,
       gate: io.gate

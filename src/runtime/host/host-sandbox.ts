@@ -8,7 +8,7 @@ import type { RunnerIsolation } from '../sandbox/isolation.ts'
 import type { Mount, TaskDirs } from '../task-dirs.ts'
 import { APP_DIR, SHARED_CACHE_DIR, USER_CACHE_DIR } from '../task-layout.ts'
 import { type FoundProgram, SYSTEM_PROGRAM_DIRS } from './machine-programs.ts'
-import type { ProgramCommand } from '../programs/program-run.ts'
+import type { ProgramCommand } from '../programs/launch.ts'
 import type { GpuAccess } from '../../model/gpu.ts'
 import { gpuBindArgs, gpuEnvironment, gpuSelection } from '../gpus/injection.ts'
 
@@ -53,10 +53,15 @@ const SYSTEM_SETTINGS = [
 /** Directories in /etc whose names carry a version, such as java-17-openjdk. */
 const VERSIONED_SETTINGS = /^(java|ImageMagick|python3)([-.\d]|$)/
 
+let versioned = { changedMs: NaN, paths: [] as readonly string[] }
+
 function versionedSettings(): readonly string[] {
-  return readdirSync('/etc')
-    .filter(name => VERSIONED_SETTINGS.test(name))
-    .map(name => `/etc/${name}`)
+  const { mtimeMs } = statSync('/etc')
+  if (mtimeMs !== versioned.changedMs) {
+    const names = readdirSync('/etc').filter(name => VERSIONED_SETTINGS.test(name))
+    versioned = { changedMs: mtimeMs, paths: names.map(name => `/etc/${name}`) }
+  }
+  return versioned.paths
 }
 
 /** Mounted only for tasks with network access. */

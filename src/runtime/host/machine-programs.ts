@@ -1,8 +1,8 @@
-import { constants, existsSync, realpathSync } from 'node:fs'
-import { access, readdir, realpath, stat } from 'node:fs/promises'
+import { accessSync, constants, existsSync, realpathSync } from 'node:fs'
+import { readdir, stat } from 'node:fs/promises'
 import { homedir } from 'node:os'
 import { basename, delimiter, dirname, join } from 'node:path'
-import { isWithin, outermost } from '../../fs/entries.ts'
+import { isWithin, outermost, tryStat } from '../../fs/entries.ts'
 import type { MachineTools } from '../../model/machine-tools.ts'
 import { runFile } from '../../util/run-file.ts'
 import { fileHead } from '../../fs/file-head.ts'
@@ -92,7 +92,7 @@ export class MachinePrograms {
       const python = await (this.#python ??= this.#probePython())
       return python === undefined ? undefined : this.#pythonProgram(python)
     }
-    const path = await this.#locate(name)
+    const path = this.#locate(name)
     if (path !== undefined) return { path, needs: await this.#needsOf(path), env: {} }
     // fall back to the Node that runs Nightshift
     return name === 'node'
@@ -140,15 +140,11 @@ export class MachinePrograms {
     }
   }
 
-  async #locate(name: string): Promise<string | undefined> {
+  #locate(name: string): string | undefined {
     if (!/^[\w.+@-]+$/.test(name)) return undefined
     for (const dir of this.#dirs) {
       const path = join(dir, name)
-      const isProgram = await access(path, constants.X_OK).then(
-        async () => (await stat(path)).isFile(),
-        () => false
-      )
-      if (isProgram) return path
+      if (tryStat(path)?.isFile() === true && isExecutable(path)) return path
     }
     return undefined
   }
@@ -156,12 +152,12 @@ export class MachinePrograms {
   /** Non-system paths that a program needs: its file or installation prefix, and its shebang interpreter. */
   async #needsOf(path: string): Promise<readonly string[]> {
     const needs: string[] = []
-    for (const file of new Set([path, await realpath(path)])) {
+    for (const file of new Set([path, realpathSync.native(path)])) {
       if (isWithin(file, SYSTEM_PROGRAM_DIRS)) continue
       const installation = dirname(dirname(file))
       const isWhole = basename(dirname(file)) === 'bin' && existsSync(join(installation, 'lib'))
       needs.push(isWhole && this.#mayMount(installation) ? installation : file)
-      const interpreter = /^#!\s*(\/\S+)/.exec((await fileHead(file, 512)).toString('latin1'))?.[1]
+      const interpreter = /^#!\s*(\/\S+)/.exec(fileHead(file, 512).toString('latin1'))?.[1]
       if (interpreter !== undefined && !isWithin(interpreter, SYSTEM_PROGRAM_DIRS))
         needs.push(...(await this.#needsOf(interpreter).catch(() => [])))
     }
@@ -175,6 +171,15 @@ export class MachinePrograms {
     const closed = [...named, ...named.filter(path => existsSync(path)).map(path => realpathSync(path))]
     const names = [dir, realpathSync(dir)]
     return !closed.some(path => isWithin(path, names))
+  }
+}
+
+function isExecutable(path: string): boolean {
+  try {
+    accessSync(path, constants.X_OK)
+    return true
+  } catch {
+    return false
   }
 }
 

@@ -120,7 +120,7 @@ async function unpack(
   await mkdir(join(building, 'files'), { recursive: true, mode: 0o711 })
   const reader = new LayerReader(building, keep, options)
   try {
-    const inflate = decompressor(await fileHead(packed, 4))
+    const inflate = decompressor(fileHead(packed, 4))
     const tar = tarReader()
     const file = createReadStream(packed)
     const data = inflate === undefined ? file : file.pipe(inflate)

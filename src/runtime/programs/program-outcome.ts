@@ -15,6 +15,7 @@ import type { LogCapture } from '../log-capture.ts'
 import { withImageHint } from '../image-hint.ts'
 import { withNetworkHint } from '../network-hint.ts'
 import { collectResults, type ResultArea } from '../result-area.ts'
+import { collectSmallResults, SYNC_CALLS, takeSmallResults } from '../small-results.ts'
 
 /** How a program ended. Its results are not checked yet. */
 export interface ProgramEnd {
@@ -46,13 +47,20 @@ export async function programOutcome(end: ProgramEnd, context: OutcomeContext): 
   })
   // skip the scan, which an app can stretch to minutes while holding its slot
   if (end.stopped !== undefined) return fail(end.stopped)
-  const full = await context.area.fullness()
+  const { area } = context
+  const isTaken = end.exitCode === 0 && area.endsWithTask
+  // the scan reports a directory that cannot be read
+  const small = isTaken ? await takeSmallResults(area.path, limits, SYNC_CALLS).catch(() => undefined) : undefined
+  const full = await area.fullness(small !== undefined)
   const diskFreeMiB = Math.floor((await freeBytes(context.scratchDir)) / MIB)
   const fullFailure = full === undefined ? undefined : { ...resultQuotaFailure(full, limits), exitCode: end.exitCode }
   const failure = fullFailure ?? endFailure(end, diskFreeMiB, limits, logs)
   if (failure !== undefined) return fail(failure)
   try {
-    const collected = await collectResults(context.area.path, limits, collect, signal)
+    const collected =
+      small === undefined
+        ? await collectResults(area.path, limits, collect, signal)
+        : await collectSmallResults(small, collect)
     if ('failure' in collected) return fail(collected.failure)
     return { ok: true, usage: { ...end.usage, outputBytes: collected.bytes }, logs }
   } catch (error) {

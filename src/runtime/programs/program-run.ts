@@ -1,36 +1,20 @@
-import { type ChildProcess, spawn, type StdioOptions } from 'node:child_process'
+import { once } from 'node:events'
 import { constants } from 'node:os'
-import type { Readable } from 'node:stream'
-import { setTimeout as delay } from 'node:timers/promises'
 import { MIB } from '../../model/units.ts'
 import { addOrphanCpuTime, useCgroupCpuTime } from '../hardware/usage.ts'
-import type { LogStream, Variables } from '../../model/task.ts'
 import { resultQuotaFailure, cancelledFailure, type Failure, memoryFailure, sandboxFailure } from '../failures.ts'
 import { endAllProcesses } from '../first-process.ts'
 import type { LogCapture } from '../log-capture.ts'
-import { APP_SHELL_PRELUDE, MEMLOCK_KIB, markInGroup, reniceProcess } from '../processes.ts'
+import { markInGroup } from '../processes.ts'
 import { fileSizeRlimit, type ResultArea } from '../result-area.ts'
 import { type RunBounds, RunWatch, type Watched } from '../run-watch.ts'
-import { killSandbox, withDescriptors } from '../sandbox/bubblewrap.ts'
-import { feed } from '../sandbox/isolation.ts'
-import { removeFile } from '../../fs/remove-tree.ts'
+import { killSandbox } from '../sandbox/bubblewrap.ts'
+import { type Launched, launchProcess, type ProgramCommand } from './launch.ts'
+import type { LaunchShells } from './launch-shells.ts'
 import type { ControlGroup, ControlGroups, GroupUsage } from './control-groups.ts'
 import { DeletedFiles, ProcessTree } from './process-tree.ts'
 import type { ProgramEnd } from './program-outcome.ts'
 import { CAN_PIN_PROGRAMS, pinnedTo, withCpus } from './cpu-affinity.ts'
-
-export interface ProgramCommand {
-  readonly file: string
-  readonly args: readonly string[]
-  /** complete environment of the outer command */
-  readonly env: Readonly<Record<string, string>>
-  readonly cwd?: string
-  /** true for bubblewrap, which reports status on fd 3 and reads `filter` and `inside` from fds 4 and 5 */
-  readonly inNamespaces: boolean
-  /** environment inside the sandbox; not passed as arguments, which all local users can read */
-  readonly inside?: Variables
-  readonly filter?: Uint8Array | undefined
-}
 
 interface ProgramBounds extends RunBounds {
   /** processes and threads */
@@ -45,29 +29,11 @@ interface ProgramBounds extends RunBounds {
   readonly isTrusted?: boolean | undefined
   /** scheduling priority, 0 to 19 */
   readonly niceness: number
+  readonly shells: LaunchShells
+  /** identifies its app and its user */
+  readonly owner: string
 }
 
-/** Joins the cgroups, sets rlimits and execs the command. Costs about 1 ms. */
-const ENTER = `
-while [ "$1" != -- ]; do echo 0 > "$1" || exit 125; shift; done; shift
-ulimit -n 4096 2>/dev/null; ulimit -l ${MEMLOCK_KIB} 2>/dev/null; ulimit -f "$1"; shift
-exec "$@"`
-
-/**
- * Relays output through two FIFOs and `cat`. Node's stdio pipes are sockets in the host's network namespace: they leak
- * its addresses and can carry descriptors whose close blocks the reader for as long as the app likes. The relays
- * survive an app's `kill 0`.
- *
- * The FIFOs are world-writable because a root node's container user must open them as `/dev/stderr`. Their directory
- * keeps everyone else out.
- */
-const RELAY = `
-tools=$PATH:/usr/bin:/bin
-PATH=$tools mkfifo -m 622 "$1" "$2" || exit 125
-relay() { trap '' HUP TERM; PATH=$tools exec cat 3>&- 4>&- 5>&-; }
-relay < "$1" &
-relay < "$2" >&2 &
-exec > "$1" 2> "$2"; shift 2`
 /** Timeout for draining output after bubblewrap exits. */
 const DRAIN_TIMEOUT_MS = 5000
 
@@ -99,44 +65,28 @@ async function runIn(
   command: ProgramCommand,
   bounds: ProgramBounds
 ): Promise<ProgramEnd> {
-  const { limits, logs, niceness } = bounds
-  const blocks = Math.ceil(fileSizeRlimit(limits) / 512)
-  const inside = setenvArgs(command.inside ?? {})
-  const pipes = command.inNamespaces ? ['stdout', 'stderr'].map(name => `${bounds.areas[0].path}.${name}`) : []
-  // the prelude also covers the relay, which an app's signal can crash
-  const script = APP_SHELL_PRELUDE + (command.inNamespaces ? RELAY : '') + ENTER
-  const stdio: StdioOptions = ['ignore', 'pipe', 'pipe', 'pipe']
-  if (command.inNamespaces) stdio.push('pipe', 'pipe')
-  const scriptArgs = [...pipes, ...(group?.joins ?? []), '--', String(blocks), command.file, ...command.args]
-  const shell = ['/bin/sh', '-c', script, 'sh', ...scriptArgs]
-  const [file = '', ...args] = command.inNamespaces ? withDescriptors(stdio.length, shell) : shell
-  const child = spawn(file, args, {
-    stdio,
-    env: { ...command.env },
-    cwd: command.cwd ?? '/',
-    // without a PID namespace, or before it exists, only the process group ties the processes together
-    detached: true
-  })
-  const program = new RunningProgram(child.pid, group, bounds)
-  const ended = endOf(child, logs, first => (program.initMark ??= first))
-  const [, , , , filterPipe, insidePipe] = child.stdio as readonly unknown[]
-  feed(filterPipe, command.filter)
-  feed(insidePipe, inside)
-  reniceProcess(child.pid, niceness)
+  const { limits, logs, niceness, shells, owner } = bounds
+  const launch = { ...command, joins: group?.joins ?? [], maxFileBytes: fileSizeRlimit(limits), niceness }
+  const launched = command.inNamespaces ? await shells.launch(launch, owner) : launchProcess(launch)
+  const { pid, earlierCpuMs } = launched
+  const program = new RunningProgram(launched, group, bounds)
+  const output = readOutput(launched, logs, first => (program.initMark ??= first))
   const watch = new RunWatch(bounds, program)
   bounds.onStart?.(async () => await program.used())
-  const uncount = program.reportsCpu && child.pid !== undefined ? useCgroupCpuTime(child.pid, program) : undefined
-  // leftover processes would keep the output open
-  child.once('exit', () => {
-    if (!command.inNamespaces) return killSandbox(child.pid)
-    void program.killNamespace()
-    // let the relay drain first
-    const drained = Promise.race([ended, delay(DRAIN_TIMEOUT_MS, undefined, { ref: false })])
-    void drained.then(() => killSandbox(child.pid))
-  })
+  const counted = {
+    get cpuMs(): number {
+      return earlierCpuMs + program.cpuMs
+    }
+  }
+  const uncount = program.reportsCpu && pid !== undefined ? useCgroupCpuTime(pid, counted) : undefined
+  let isClean = false
+  let drainTimer: NodeJS.Timeout | undefined
   try {
-    const { code, signal, status, failure } = await ended
-    if (failure !== undefined) throw failure
+    const { code, signal } = await launched.exited
+    // Leftover processes would keep the output open. So would the PID 1 of a bubblewrap that died during its set-up.
+    void program.killNamespace()
+    drainTimer = setTimeout(() => program.kill(), command.inNamespaces ? DRAIN_TIMEOUT_MS : 0)
+    const status = await output
     const wallMs = watch.ranMs
     // keep the watch active meanwhile: a program it has just paused could otherwise never exit
     await program.killNamespace()
@@ -146,63 +96,49 @@ async function runIn(
     if (command.inNamespaces) addOrphanCpuTime(cpuMs)
     // bubblewrap reports no exit code if the app's signal to its process group killed it too
     const isConfigured = !command.inNamespaces || status.includes('"exit-code"')
-    // Node reports exit code 0 for an unnamed signal
-    const isSignalled = code === null || (code === 0 && !isConfigured)
-    const exitCode = isSignalled ? 128 + (signal === null ? 0 : constants.signals[signal]) : code
+    // Node reports exit code 0 for an unnamed signal, and a shell adds 128
+    const isSignalled = code === null || (!isConfigured && (code === 0 || code > 128))
+    const exitCode = code === null || (isSignalled && code === 0) ? 128 + signalNumber(signal) : code
     const isMissing = missingProgram(logs.end().stderr) !== undefined
     const hasRun = isConfigured || isMissing || (isSignalled && status.includes('"child-pid"'))
     if (!hasRun && watch.stopped === undefined && !oomKilled)
       throw new Error(logs.end().stderr.trim().slice(-500) || `the sandbox ended with code ${exitCode}`)
+    isClean = command.inNamespaces && isConfigured && !program.wasSignalled
     const usage = { wallMs, cpuMs, peakMemoryBytes: peakBytes }
     return { exitCode, oomKilled, usage, stopped: watch.stopped }
   } finally {
+    clearTimeout(drainTimer)
     watch.end()
     uncount?.()
-    for (const pipe of pipes) await removeFile(pipe)
+    if (!isClean) killSandbox(pid)
+    launched.release(isClean)
   }
 }
 
-/** Encodes an environment for bubblewrap's `--args`. */
-function setenvArgs(env: Variables): Buffer {
-  const args = Object.entries(env).flatMap(([name, value]) => ['--setenv', name, value])
-  const text = args.map(arg => `${arg}\0`).join('')
-  // A NUL byte would inject arguments, such as a host mount. Check the encoded text, because a value from untrusted
-  // JSON may be an array despite its type.
-  if (text.split('\0').length !== args.length + 1) throw new Error('a variable of its environment has a null byte')
-  return Buffer.from(text)
+function signalNumber(signal: NodeJS.Signals | null): number {
+  return signal === null ? 0 : constants.signals[signal]
 }
 
-interface ChildEnd {
-  readonly code: number | null
-  readonly signal: NodeJS.Signals | null
-  /** bubblewrap's JSON status output */
-  readonly status: string
-  readonly failure?: Error
-}
-
-/** @param onFirst receives the mark of the sandbox's PID 1 once bubblewrap reports it */
-async function endOf(child: ChildProcess, logs: LogCapture, onFirst: (mark?: string) => void): Promise<ChildEnd> {
-  // without free descriptors there are no pipes; `error` follows
-  const [, stdout, stderr, statusPipe] = (child.stdio as ChildProcess['stdio'] | undefined) ?? []
-  let status = ''
-  const read = (name: LogStream, stream: Readable | null | undefined): void => {
+/**
+ * Captures a program's output until it ends, and returns bubblewrap's JSON status.
+ * @param onFirst receives the mark of the sandbox's PID 1 once bubblewrap reports it
+ */
+async function readOutput(launched: Launched, logs: LogCapture, onFirst: (mark?: string) => void): Promise<string> {
+  for (const name of ['stdout', 'stderr'] as const) {
+    const stream = launched[name]
     stream?.on('data', (bytes: Buffer) => {
       logs.add(name, bytes)
       logs.throttle(stream)
     })
   }
-  read('stdout', stdout)
-  read('stderr', stderr)
-  ;(statusPipe as Readable | undefined)?.setEncoding('utf8').on('data', (text: string) => {
+  let status = ''
+  launched.status?.setEncoding('utf8').on('data', (text: string) => {
     status = (status + text).slice(-4096)
-    onFirst(markInGroup(Number(/"child-pid": (\d+)/.exec(status)?.[1]), child.pid))
+    onFirst(markInGroup(Number(/"child-pid": (\d+)/.exec(status)?.[1]), launched.pid))
   })
-  return await new Promise(resolve => {
-    child.once('error', failure => {
-      if (child.pid === undefined) resolve({ code: null, signal: null, status, failure })
-    })
-    child.once('close', (code, signal) => resolve({ code, signal, status }))
-  })
+  const streams = [launched.stdout, launched.stderr, launched.status]
+  await Promise.allSettled(streams.map(async stream => stream && (await once(stream, 'close'))))
+  return status
 }
 
 /** More CPU time than this during a pause means that the app's processes resumed each other. */
@@ -222,6 +158,7 @@ class RunningProgram implements Watched {
   /** the spawned process */
   readonly #root: number | undefined
   readonly #tree: ProcessTree
+  #measured: ProcessTree | undefined
   readonly #deleted: DeletedFiles
   #peak: GroupUsage = { cpuMs: 0, peakBytes: 0 }
   /** CPU time when it was paused by SIGSTOP; unset while running */
@@ -233,13 +170,16 @@ class RunningProgram implements Watched {
   /** mark of the sandbox's PID 1 */
   initMark: string | undefined
   cpuMs = 0
+  /** the spawned process may have been sent a signal */
+  wasSignalled = false
 
-  constructor(root: number | undefined, group: ControlGroup | undefined, bounds: ProgramBounds) {
+  constructor({ pid: root, status }: Launched, group: ControlGroup | undefined, bounds: ProgramBounds) {
     this.#bounds = bounds
     this.#group = group
     this.#root = root
     this.dir = bounds.areas[0].path
     this.#tree = new ProcessTree(root ?? 0, { isTrusted: bounds.isTrusted === true })
+    if (status === undefined) this.#measured = this.#tree
     this.#deleted = new DeletedFiles(this.dir, bounds.limits.outputBytes)
   }
 
@@ -259,7 +199,7 @@ class RunningProgram implements Watched {
     if (await this.#deleted.exceedQuota(() => Promise.resolve(this.#root ?? 0)))
       return resultQuotaFailure('bytes', limits)
     if (this.#group !== undefined) return undefined
-    const now = await this.#tree.measure()
+    const now = await this.#measure()
     if (await this.#evadesPause(now)) return cancelledFailure()
     this.#bounds.onCpu?.(Math.max(0, now.cpuMs - this.#peak.cpuMs))
     this.#peak = {
@@ -272,6 +212,13 @@ class RunningProgram implements Watched {
     return now.threads > threads ? sandboxFailure(`the app started more than ${threads} threads`) : undefined
   }
 
+  /** In namespaces, the shell and the outer bubblewrap are not the app's, and the shell may have served other tasks. */
+  async #measure(): ReturnType<ProcessTree['measure']> {
+    if (this.initMark !== undefined)
+      this.#measured ??= new ProcessTree(Number.parseInt(this.initMark), { isTrusted: this.#bounds.isTrusted === true })
+    return (await this.#measured?.measure()) ?? { cpuMs: 0, peakBytes: 0, processes: 0, threads: 0 }
+  }
+
   async limitCores(): Promise<undefined> {
     const cores = this.#bounds.cores()
     if (cores !== this.#cores) await this.#group?.setCores(cores)
@@ -281,10 +228,11 @@ class RunningProgram implements Watched {
 
   async setPaused(isPaused: boolean): Promise<void> {
     if (this.#group !== undefined) return await this.#group.freeze(isPaused)
+    this.wasSignalled = true
     this.#pausedAtMs = undefined
     if (!isPaused) return this.#tree.resume()
     await this.#tree.stop()
-    this.#pausedAtMs = (await this.#tree.measure()).cpuMs
+    this.#pausedAtMs = (await this.#measure()).cpuMs
   }
 
   /** Whether the app is evading a pause by sending SIGCONT to its own processes. */
@@ -298,11 +246,13 @@ class RunningProgram implements Watched {
 
   /** Spares bubblewrap, whose exit would kill the app at once. */
   async terminate(): Promise<void> {
+    this.wasSignalled = true
     if (this.initMark === undefined) return await this.#tree.signal('SIGTERM', { includesRoot: true })
     await new ProcessTree(Number.parseInt(this.initMark)).signal('SIGTERM', { includesRoot: false })
   }
 
   kill(): void {
+    this.wasSignalled = true
     killSandbox(this.#root)
     void this.killNamespace()
   }

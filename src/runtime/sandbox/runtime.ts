@@ -1,8 +1,9 @@
-import { createHash, randomUUID } from 'node:crypto'
+import { randomUUID } from 'node:crypto'
 import { existsSync, realpathSync } from 'node:fs'
 import { cp, mkdir, readdir, readFile, rename, rm, stat, utimes, writeFile } from 'node:fs/promises'
 import { createRequire } from 'node:module'
 import { basename, dirname, join } from 'node:path'
+import { crc32 } from 'node:zlib'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { DAY_MS } from '../../model/units.ts'
 import { cacheDirectory } from '../../util/paths.ts'
@@ -114,16 +115,19 @@ async function copyOnce(parts: readonly Part[], dir: string): Promise<void> {
   }
 }
 
-/** A hash of all files that are copied. */
+/** Tells versions and damaged copies apart. A cryptographic hash would delay each node's first task. */
 async function hashOf(parts: readonly Part[]): Promise<string> {
-  const hash = createHash('sha256')
+  let [sum, bytes] = [0, 0]
   for (const { from, to } of parts) {
     const entries = await readdir(from, { recursive: true, withFileTypes: true })
     const files = entries.filter(entry => entry.isFile()).map(entry => join(entry.parentPath, entry.name))
-    for (const file of files.filter(path => !UNNEEDED.test(path)).sort())
-      hash.update(`${to}${file.slice(from.length)}\0`).update(await readFile(file))
+    for (const file of files.filter(path => !UNNEEDED.test(path)).sort()) {
+      const content = await readFile(file)
+      sum = crc32(content, crc32(`${to}${file.slice(from.length)}\0`, sum))
+      bytes += content.length
+    }
   }
-  return hash.digest('hex').slice(0, 16)
+  return [sum, bytes].map(number => number.toString(16).padStart(8, '0')).join('')
 }
 
 /** Copies unused for this long are removed. */

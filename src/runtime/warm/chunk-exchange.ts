@@ -14,7 +14,7 @@ import {
   type SmallResult,
   SYNC_CALLS,
   takeSmallResults
-} from './small-results.ts'
+} from '../small-results.ts'
 import { runFile } from '../../util/run-file.ts'
 
 type Collector = Pick<TaskIo, 'collect' | 'signal'>
@@ -88,7 +88,7 @@ export class ChunkExchange {
    */
   async collect(limits: Limits, io: Collector): Promise<{ bytes: number; small: readonly SmallResult[] }> {
     // the app may have ignored ENOSPC since the last poll, leaving a truncated result
-    if (await isDiskLow(this.#dirs.output)) throw new TaskFailure(resultQuotaFailure('disk', limits))
+    if (isDiskLow(this.#dirs.output)) throw new TaskFailure(resultQuotaFailure('disk', limits))
     const files = await takeSmallResults(this.#dirs.output, limits, this.#calls)
     if (files === undefined) return { bytes: await this.#collectStaged(limits, io), small: [] }
     return { bytes: files.reduce((sum, { content }) => sum + content.length, 0), small: files }

@@ -1,5 +1,4 @@
 import { randomUUID } from 'node:crypto'
-import { Readable } from 'node:stream'
 import { errorMessage } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type {
@@ -27,7 +26,7 @@ import { LogCapture } from '../log-capture.ts'
 import { exitFailure } from '../programs/program-outcome.ts'
 import { RunClock } from '../run-clock.ts'
 import { ChunkExchange } from './chunk-exchange.ts'
-import type { SmallResult } from './small-results.ts'
+import { collectSmallResults, type SmallResult } from '../small-results.ts'
 import {
   encodeChunkRequest,
   MarkerScanner,
@@ -170,8 +169,7 @@ export class WarmProcess {
     const outcome = await this.#run(chunk).finally(onFree)
     if (!('ok' in outcome) || !outcome.ok) return outcome
     try {
-      for (const { path, content } of chunk.small ?? [])
-        await io.collect({ path, size: content.length, data: Readable.from([content]) })
+      await collectSmallResults(chunk.small ?? [], io.collect)
       return outcome
     } catch (error) {
       return { ...outcome, ok: false, ...(io.signal.aborted ? cancelledFailure() : failureOf(error)) }

@@ -76,7 +76,7 @@ function run(container: SlowContainer, cores = () => 1, engine: Partial<EngineIn
   const ending = new AbortController()
   const ended = runContainer(container as unknown as Docker.Container, {
     limits: { wallMs: 60_000, memoryMiB: 64, outputBytes: 2 ** 40, outputFiles: 1, logBytes: 10 },
-    area: { path: tmpdir(), fullness: async () => await scan },
+    area: { path: tmpdir(), endsWithTask: false, fullness: async () => await scan },
     usage: {
       read: () => Promise.resolve(undefined),
       ranOutOfMemory: () => Promise.resolve(false)

@@ -22,14 +22,14 @@ function descendants(pid: string): readonly string[] {
   return children.flatMap(child => [child, ...descendants(child)])
 }
 
-test.runIf(process.platform === 'linux')('output relays have the core dump limit of the app', async () => {
+test.runIf(process.platform === 'linux')('the shell that starts an app has its core dump limit', async () => {
   const executor = await createHostExecutor({ isolation: 'namespaces', slots: 1, scratchDir: scratch() })
   onTestFinished(async () => await executor.close())
   const seen = new AbortController()
   let limits: readonly string[] = []
   await run(executor, hostTask('echo runs; exec sleep 60'), seen.signal, () => {
-    const relays = descendants(String(process.pid)).filter(pid => readFileSync(`/proc/${pid}/comm`, 'utf8') === 'cat\n')
-    limits = relays.map(pid => readFileSync(`/proc/${pid}/limits`, 'utf8'))
+    const shells = descendants(String(process.pid)).filter(pid => readFileSync(`/proc/${pid}/comm`, 'utf8') === 'sh\n')
+    limits = shells.map(pid => readFileSync(`/proc/${pid}/limits`, 'utf8'))
     seen.abort()
   })
   expect(new Set(limits.map(text => /^Max core file size +(\S+)/m.exec(text)?.[1]))).toEqual(new Set(['1']))

@@ -96,9 +96,7 @@ describe.each([
 
 it('refuses an image with more files than the engine has free inodes', async () => {
   const dataDir = scratch()
-  const isDiskLow = vi
-    .spyOn(disk, 'isDiskLow')
-    .mockImplementation((_dir, _bytes, files = 0) => Promise.resolve(files > 100))
+  const isDiskLow = vi.spyOn(disk, 'isDiskLow').mockImplementation((_dir, _bytes, files = 0) => files > 100)
   onTestFinished(() => isDiskLow.mockRestore())
   const { image, imagePart } = makeImage([await tar([{ name: `${'d/'.repeat(100)}a`, content: 'a' }])])
   const loadImage = async (archive: Readable): Promise<Readable> => Readable.from([await buffer(archive)])

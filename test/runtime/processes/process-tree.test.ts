@@ -8,6 +8,7 @@ import { expect, onTestFinished, test, vi } from 'vitest'
 import { LogCapture } from '../../../src/runtime/log-capture.ts'
 import { DeletedFiles, ProcessTree } from '../../../src/runtime/programs/process-tree.ts'
 import { runProgram } from '../../../src/runtime/programs/program-run.ts'
+import { LaunchShells } from '../../../src/runtime/programs/launch-shells.ts'
 
 /** A thread holds 100 MB and spawns a process, then the main thread exits. */
 const HIDDEN = `
@@ -46,12 +47,14 @@ test.runIf(process.platform === 'linux')('limits the threads of an app without a
   const { stopped } = await runProgram(() => Promise.resolve(command), {
     limits: { wallMs: 20_000, memoryMiB: 1024, outputBytes: 2 ** 30, outputFiles: 1, logBytes: 1000 },
     processes: 8,
-    areas: [{ path: tmpdir(), fullness: () => Promise.resolve(undefined) }],
+    areas: [{ path: tmpdir(), endsWithTask: false, fullness: () => Promise.resolve(undefined) }],
     logs: new LogCapture(1000, undefined),
     signal: new AbortController().signal,
     gate: undefined,
     groups: undefined,
     cores: () => 1,
+    shells: new LaunchShells(tmpdir()),
+    owner: '',
     niceness: 0
   })
   expect(stopped?.message).toMatch(/more than 32 threads/)

@@ -11,6 +11,7 @@ import { ProcessTree } from '../../../src/runtime/programs/process-tree.ts'
 import { runProgram } from '../../../src/runtime/programs/program-run.ts'
 import { ownMs } from '../../../src/runtime/hardware/usage.ts'
 import { scratch } from '../support/tasks.ts'
+import { LaunchShells } from '../../../src/runtime/programs/launch-shells.ts'
 
 vi.hoisted(() => vi.resetModules())
 afterAll(() => void vi.resetModules())
@@ -35,12 +36,14 @@ describe.runIf(process.platform === 'linux')('an app that can stall execve', () 
     const ran = runProgram(() => Promise.resolve(command), {
       limits: { wallMs: 60_000, memoryMiB: 64, outputBytes: 2 ** 30, outputFiles: 1, logBytes: 1000 },
       processes: 8,
-      areas: [{ path: scratch(), fullness: () => Promise.resolve(undefined) }],
+      areas: [{ path: scratch(), endsWithTask: false, fullness: () => Promise.resolve(undefined) }],
       logs,
       signal: ending.signal,
       gate: undefined,
       groups,
       cores: () => 1,
+      shells: new LaunchShells(scratch()),
+      owner: '',
       onCpu: ms => (reportedMs += ms),
       niceness: 0
     })

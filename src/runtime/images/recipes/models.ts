@@ -2,7 +2,6 @@
 import { hash } from 'node:crypto'
 import { chmod, mkdir, readdir, realpath, stat, symlink, writeFile } from 'node:fs/promises'
 import { dirname, join, relative, resolve } from 'node:path'
-import picomatch from 'picomatch'
 import { containsPath } from '../../../fs/entries.ts'
 import { fileBytes } from '../../../fs/read-file.ts'
 import { suspiciousSymlinkTarget, symlinkRedirectError } from '../../../fs/symlink-exposure.ts'
@@ -14,6 +13,7 @@ import { MODELS_DIR } from '../models-layer.ts'
 import type { BuildControl } from './debian.ts'
 import type { ModelCache } from './model-cache.ts'
 import type { ModelPart } from './recipe.ts'
+import { selectByPatterns } from '../../../fs/path-pattern.ts'
 
 /** Makes Hugging Face libraries resolve models from that directory, offline. */
 export const MODEL_VARIABLES = [`HF_HUB_CACHE=/${MODELS_DIR}`, 'HF_HUB_OFFLINE=1'] as const
@@ -94,20 +94,23 @@ export async function dirState({ folder, files }: ModelPart, dir: string): Promi
   )
 }
 
-async function modelFiles(dir: string, patterns: readonly string[] = ['**']): Promise<readonly string[]> {
-  const wanted = picomatch([...patterns])
+async function modelFiles(dir: string, patterns?: readonly string[]): Promise<readonly string[]> {
   const paths = await readdir(dir, { recursive: true }).catch((cause: unknown) => {
     throw new NightshiftError('NS_E_IMAGE', `the directory of a model cannot be read: ${errorMessage(cause)}`, {
       remedy: 'correct "folder" in image.json; it is relative to that file'
     })
   })
+  const unmatched = (pattern: string): Error =>
+    new NightshiftError('NS_E_IMAGE', `${dir} has no file of its model that matches ${pattern}`, {
+      remedy: 'correct "folder" or "files" in image.json'
+    })
   const found: string[] = []
-  for (const path of paths.sort()) if (wanted(path) && (await stat(join(dir, path))).isFile()) found.push(path)
+  const listed = paths.sort().map(path => ({ path }))
+  for (const { path } of selectByPatterns(listed, patterns ?? ['**'], unmatched, { hidden: false }))
+    if ((await stat(join(dir, path))).isFile()) found.push(path)
   await checkModelSymlinks(dir, found)
   if (found.length > 0) return found
-  throw new NightshiftError('NS_E_IMAGE', `${dir} has none of the files of its model`, {
-    remedy: 'correct "folder" or "files" in image.json'
-  })
+  throw unmatched('**')
 }
 
 /**

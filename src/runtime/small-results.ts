@@ -1,8 +1,9 @@
-import { closeSync, constants, fstatSync, openSync, readdirSync, readSync, unlinkSync } from 'node:fs'
+import { closeSync, constants, fstatSync, opendirSync, openSync, readSync, unlinkSync } from 'node:fs'
 import { open, readdir, unlink } from 'node:fs/promises'
 import { join } from 'node:path'
-import { comparePaths, pathProblem } from '../../model/paths.ts'
-import type { Limits } from '../../model/task.ts'
+import { comparePaths, pathProblem } from '../model/paths.ts'
+import type { Limits, TaskIo } from '../model/task.ts'
+import { streamOf } from '../util/byte-queue.ts'
 
 export const MAX_SMALL_BYTES = 64 * 1024
 const MAX_SMALL_FILES = 16
@@ -19,8 +20,8 @@ export interface FileCalls {
   readonly remove: (path: string) => Promise<void> | void
 }
 
-/** A trip through the thread pool costs more than the call, and the app is idle meanwhile. */
-export const SYNC_CALLS: FileCalls = { list: dir => readdirSync(dir), read: readSmallSync, remove: unlinkSync }
+/** For an app that is trusted or has ended. A trip through the thread pool costs more than the call. */
+export const SYNC_CALLS: FileCalls = { list: listSomeSync, read: readSmallSync, remove: unlinkSync }
 /** A hostile app can stall a call on its directories, which must not stall the node. */
 export const ASYNC_CALLS: FileCalls = { list: async dir => await readdir(dir), read: readSmall, remove: unlink }
 
@@ -47,6 +48,27 @@ export async function takeSmallResults(
   }
   for (const path of paths) await calls.remove(join(dir, path))
   return files
+}
+
+export async function collectSmallResults(
+  files: readonly SmallResult[],
+  collect: TaskIo['collect']
+): Promise<{ bytes: number }> {
+  let bytes = 0
+  for (const { path, content } of files) {
+    await collect({ path, size: content.length, data: streamOf(content) })
+    bytes += content.length
+  }
+  return { bytes }
+}
+
+/** Stops once there are too many. */
+function listSomeSync(dir: string): string[] {
+  using opened = opendirSync(dir)
+  const names: string[] = []
+  for (let entry = opened.readSync(); entry !== null && names.length <= MAX_SMALL_FILES; entry = opened.readSync())
+    names.push(entry.name)
+  return names
 }
 
 const OPEN_FLAGS = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK
