@@ -1,4 +1,4 @@
-import { appendFileSync } from 'node:fs'
+import { appendFileSync, fstatSync } from 'node:fs'
 import { createHash } from 'node:crypto'
 import { type FileHandle, open } from 'node:fs/promises'
 import { hashStream } from '../util/stream-hash.ts'
@@ -13,7 +13,8 @@ export async function fileSha256(
 ): Promise<string> {
   const hash = createHash('sha256')
   await using file = await opener(path)
-  let [buffer, other] = [Buffer.allocUnsafeSlow(HASH_BYTES), Buffer.allocUnsafeSlow(HASH_BYTES)]
+  const bytes = Math.min(HASH_BYTES, fstatSync(file.fd).size || HASH_BYTES)
+  let [buffer, other] = [Buffer.allocUnsafeSlow(bytes), Buffer.allocUnsafeSlow(bytes)]
   let reading = file.read(buffer)
   for (;;) {
     const { bytesRead } = await reading
@@ -37,14 +38,14 @@ export async function sha256Of(source: AsyncIterable<Uint8Array>, signal?: Abort
 
 /** Appends a stream to a file, and returns the hex SHA-256 of what was appended. */
 export async function appendHashing(
-  file: FileHandle,
+  fd: number,
   source: AsyncIterable<Uint8Array> | Iterable<Uint8Array>
 ): Promise<string> {
   return await hashStream(async add => {
     for await (const part of source) {
       await add(part)
       // Unlike `write`, it handles short writes, as on a full disk. The thread pool costs more than so small a write.
-      appendFileSync(file.fd, part)
+      appendFileSync(fd, part)
     }
   })
 }

@@ -1,4 +1,5 @@
-import { access, constants, realpath, stat } from 'node:fs/promises'
+import { accessSync, constants, statSync } from 'node:fs'
+import { realpath } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { checkRelativePath, comparePaths } from '../model/paths.ts'
 import { containsPath } from './entries.ts'
@@ -45,9 +46,9 @@ export async function listDirectoryFiles(named: string, options: ListOptions): P
       const hostPath = join(root.path, path)
       const normalized = checkRelativePath(path)
       const link = entry.type === 'symlink' ? root.followSymlink(path, options) : undefined
-      const info = await stat(hostPath)
+      const info = statSync(hostPath)
       if (info.isFile()) {
-        await access(hostPath, constants.R_OK)
+        accessSync(hostPath, constants.R_OK)
         const externalDir = link?.isExternal === true ? dirname(link.target) : treeOrigin
         if (externalDir !== undefined) checkInputPath(hostPath, link?.target ?? entry.hostPath)
         files.push({ path: normalized, hostPath, size: info.size, externalDir })

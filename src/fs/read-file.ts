@@ -1,8 +1,9 @@
-import { constants } from 'node:fs'
-import { type FileHandle, open, readFile, readlink, realpath, stat } from 'node:fs/promises'
+import { closeSync, constants, openSync, readlinkSync, readSync, realpathSync } from 'node:fs'
+import { type FileHandle, open, readFile, stat } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import { tryStat } from './entries.ts'
 import { checkOwner, checkStatePath, isRedirected, redirectedError, tracePath } from './ownership.ts'
+import { orUndefined } from '../util/fallible.ts'
 
 /** How a shell names its pipes and redirections. */
 export const SHELL_DESCRIPTOR = /^\/(dev|proc\/self)\/(std(in|out|err)|fd\/\d+)$/
@@ -31,14 +32,31 @@ export async function openChecked(path: string): Promise<FileHandle> {
   if (tryStat(path)?.isFIFO() === true) checkOwner(path)
   const file = await open(path)
   try {
-    // The descriptor tells what was opened, even if a symlink has changed since.
-    const real = await readlink(`/proc/self/fd/${file.fd}`).catch(async () => await realpath(path))
-    if (real !== resolve(path)) checkInputPath(path, real)
+    checkOpened(path, file.fd)
     return file
   } catch (error) {
     await file.close()
     throw error
   }
+}
+
+/** The start of a small regular file that may be sent to others, without the thread pool. Throws as `openChecked`. */
+export function checkedFileHead(path: string, bytes: number): Buffer {
+  // it may have become a FIFO since it was listed
+  const fd = openSync(path, constants.O_RDONLY | constants.O_NONBLOCK)
+  try {
+    if (!SHELL_DESCRIPTOR.test(path)) checkOpened(path, fd)
+    const buffer = Buffer.alloc(bytes)
+    return buffer.subarray(0, readSync(fd, buffer, 0, bytes, 0))
+  } finally {
+    closeSync(fd)
+  }
+}
+
+/** The descriptor tells what was opened, even if a symlink has changed since. */
+function checkOpened(path: string, fd: number): void {
+  const real = orUndefined(() => readlinkSync(`/proc/self/fd/${fd}`)) ?? realpathSync(path)
+  if (real !== resolve(path)) checkInputPath(path, real)
 }
 
 /** `start` and `end` are inclusive. */

@@ -206,6 +206,8 @@ export const LIMITS = {
   requestHeaders: 500,
   /** JSON body | request | Rejected */
   bodyBytes: 256 * 1024,
+  /** Files of up to 16 KiB in one batch of content | request | Rejected */
+  batchedFiles: 100,
   /** JSON body on routes that take file lists | request | Rejected */
   largeBodyBytes: 32 * 1024 * 1024,
   /** JSON values | request | `NS_E_TOO_LARGE` */

@@ -9,6 +9,8 @@ import { LIMITS } from '../../model/limits.ts'
 import { provisionalKey } from '../../model/pending-hash.ts'
 import { Sha256 } from '../../model/files.ts'
 import { onceSent } from '../sent-response.ts'
+import { SMALL_BLOB_BYTES } from '../../model/services.ts'
+import type { User } from '../../service/records.ts'
 
 const ByHash = Type.Object({ sha256: Sha256 })
 const Lent = Type.Object({
@@ -19,6 +21,22 @@ const Lent = Type.Object({
   changed: Type.String({ pattern: '^[0-9]{1,20}$', description: 'its time of change in nanoseconds' })
 })
 const Stored = Type.Object({ sha256: Type.String(), size: Type.Integer() })
+
+const Hashes = Type.Object({ hashes: Type.Array(Sha256, { maxItems: LIMITS.batchedFiles }) })
+const Missing = Type.Object({ missing: Type.Array(Type.String()) })
+const Batch = Type.Object({
+  data: Type.Array(Type.String({ pattern: '^[A-Za-z0-9+/]*={0,2}$', description: 'base64 of at most 16 KiB' }), {
+    maxItems: LIMITS.batchedFiles
+  })
+})
+const BATCH_BYTES = 2 * LIMITS.batchedFiles * SMALL_BLOB_BYTES
+const StoredBatch = Type.Object({ stored: Type.Array(Stored) })
+const BatchQuery = Type.Object({
+  hashes: Type.String({
+    pattern: `^[0-9a-f]{64}(\\.[0-9a-f]{64}){0,${LIMITS.batchedFiles - 1}}$`,
+    description: 'separated by dots'
+  })
+})
 
 /** Content-addressed files of jobs and blocks, so that clients upload each only once. */
 export function contentRoutes(
@@ -44,6 +62,44 @@ export function contentRoutes(
       }
     )
   })
+  /** Keeps content like an upload, if it is here and the user may use it. */
+  const reserve = async (user: User, sha256: string): Promise<boolean> =>
+    (await rights.has(user, sha256)) && (await content.reserve(user.id, sha256)) !== undefined
+  server.post(
+    '/content/missing',
+    about('Ask which of several files must be uploaded', { body: Hashes, response: Missing }),
+    async ({ user, body: { hashes } }) => {
+      const areHere = await Promise.all(hashes.map(async sha256 => await reserve(user, sha256)))
+      return { missing: hashes.filter((_, index) => areHere[index] !== true) }
+    }
+  )
+  server.post(
+    '/content/batch',
+    about('Store several small files', { body: Batch, response: StoredBatch, bodyLimit: BATCH_BYTES }),
+    async request => {
+      const options = { maxBytes: SMALL_BLOB_BYTES, signal: uploadAbortSignal(request) }
+      const store = async (data: string) => await content.upload(request.user.id, Buffer.from(data, 'base64'), options)
+      return { stored: await Promise.all(request.body.data.map(store)) }
+    }
+  )
+  server.get(
+    '/content/batch',
+    about('Several small files in base64, by hash. Request any that is left out by itself', {
+      querystring: BatchQuery,
+      response: Type.Record(Type.String(), Type.String()),
+      exposeHeadRoute: false
+    }),
+    async ({ user, query }, reply) => {
+      const found = new Map<string, string>()
+      for (const sha256 of query.hashes.split('.')) {
+        const size = (await rights.has(user, sha256)) ? await content.size(sha256) : undefined
+        if (size === undefined || size > SMALL_BLOB_BYTES) continue
+        found.set(sha256, Buffer.concat(await Array.fromAsync(content.read(sha256))).toString('base64'))
+      }
+      onceSent(reply, () => found.keys().forEach(sha256 => downloads.noteSent(user.id, sha256)))
+      return Object.fromEntries(found)
+    }
+  )
   server.post(
     '/content/lent',
     about('Register a file from the "lent" directory of this coordinator instead of uploading it', {
@@ -62,8 +118,7 @@ export function contentRoutes(
       response: { 200: { description: 'Found' }, 404: { description: 'Not found' } }
     }),
     async ({ user, params: { sha256 } }, reply) => {
-      const size = (await rights.has(user, sha256)) ? await content.reserve(user.id, sha256) : undefined
-      await reply.status(size === undefined ? 404 : 200).send()
+      await reply.status((await reserve(user, sha256)) ? 200 : 404).send()
     }
   )
   server.get(

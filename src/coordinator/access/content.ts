@@ -17,7 +17,7 @@ export class ContentAccess {
    */
   async upload(
     user: string,
-    data: AsyncIterable<Uint8Array>,
+    data: AsyncIterable<Uint8Array> | Uint8Array,
     options: { readonly maxBytes: number; readonly signal: AbortSignal; readonly expect?: string }
   ): Promise<BlobRef> {
     const { blobs, locks } = this.#io

@@ -4,7 +4,7 @@ import { realLocation } from '../../fs/rooted-dir.ts'
 import type { SourceFile } from '../../model/block.ts'
 import type { ApiClient } from '../client/api-client.ts'
 import { filterBlockFiles, filterInputFiles } from '../client/upload-filter.ts'
-import { uploadFile } from '../client/uploads.ts'
+import { uploadFiles } from '../client/uploads.ts'
 import type { BlockDirectory } from '../../data/blocks/block-directory.ts'
 import type { FileRef } from '../../model/files.ts'
 import { counted } from '../../model/labels.ts'
@@ -13,7 +13,6 @@ import type { Frontend } from '../frontend.ts'
 import { requireApproval } from '../approval/approve.ts'
 import { inputCapabilities } from '../approval/capabilities.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import { inParallel } from '../../util/in-parallel.ts'
 
 export interface SendOptions {
   readonly frontend: Frontend
@@ -39,9 +38,6 @@ export async function sendableBlock(
     frontend.say(`app/${secrets.path} goes to all machines that run the app: is there a secret in it?`)
   return sent
 }
-
-/** A small file costs two round trips and a sync, which overlap. A member has eight requests at a time. */
-const UPLOAD_CONCURRENCY = 6
 
 /** Uploads the files at `input` that the coordinator lacks. `-` is standard input. */
 export async function uploadInput(client: ApiClient, input: string, options: SendOptions): Promise<FileRef[]> {
@@ -75,13 +71,7 @@ export async function uploadInputs(
   return await frontend.transfer(
     'uploading the input',
     total,
-    async counter =>
-      await inParallel(
-        sent,
-        UPLOAD_CONCURRENCY,
-        signal ?? new AbortController().signal,
-        async (file, stop) => await uploadFile(client, file, stop, counter, { needsCopy })
-      )
+    async counter => await uploadFiles(client, sent, signal, counter, { needsCopy })
   )
 }
 

@@ -1,11 +1,11 @@
 // Without --overwrite, a result replaces only unmodified files that its own job has written before.
-import { stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { fileSha256 } from '../../fs/file-hash.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import { someOf } from '../../model/labels.ts'
 import { resultOwnerOf } from './result-record.ts'
+import { tryStat } from '../../fs/entries.ts'
 
 export interface OverwriteOptions {
   /** replace another job's result, and rename the user's files that are in the way; default false */
@@ -46,7 +46,7 @@ export async function filesInTheWay(
   const paths: string[] = []
   for (const { path, sha256 } of files) {
     const full = join(dir, path)
-    const existing = await stat(full).catch(() => undefined)
+    const existing = tryStat(full)
     if (existing?.isFile() === true && !earlier.has(path) && (await fileSha256(full)) !== sha256) paths.push(path)
   }
   return paths

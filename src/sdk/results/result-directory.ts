@@ -1,5 +1,5 @@
-import { constants, existsSync } from 'node:fs'
-import { chmod, lstat, open, readdir, rename, rmdir, stat } from 'node:fs/promises'
+import { closeSync, constants, existsSync, openSync, renameSync } from 'node:fs'
+import { chmod, lstat, readdir, rename, rmdir, stat } from 'node:fs/promises'
 import { dirname, join, posix } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { syncPaths } from '../../fs/sync.ts'
@@ -26,6 +26,8 @@ import {
 import { filesInTheWay, type OverwriteOptions, requireFreeDirectory, userFilesConflict } from './output-conflicts.ts'
 import { fileBytes } from '../../fs/read-file.ts'
 import { containsApprovedPath } from '../approval/protected-files.ts'
+import { tryLstat, tryStat } from '../../fs/entries.ts'
+import { BatchedDownloads } from '../client/small-content.ts'
 
 /** Downloads are synced together, and then get their names. A large one ends its group. */
 const SYNC_GROUP = { files: 128, largeBytes: 1024 ** 2 } as const
@@ -108,7 +110,7 @@ export async function copyResult(
     for (const { path } of files) {
       const isUserFile = !times.has(path) && existsSync(join(dir, path))
       await saveBelow({ path, data: fileBytes(join(from, given.get(path) ?? path)) }, dir).finally(async () => {
-        if (!isUserFile) times.set(path, await modifiedMsOf(join(dir, path)))
+        if (!isUserFile) times.set(path, modifiedMsOf(join(dir, path)))
       })
     }
   })
@@ -146,7 +148,7 @@ async function replaceResult(
   await checkAutoLoaded(dir, files, earlier)
   await requireFreeDirectory(dir, owner, { overwrite })
   const root = new RootedDir(dir)
-  for (const { path } of files) await root.prepare(path)
+  for (const { path } of new Map(files.map(file => [posix.dirname(file.path), file])).values()) await root.prepare(path)
   // A backup name may itself collide with the result.
   for (;;) {
     const taken = await filesInTheWay(dir, files, earlier)
@@ -221,19 +223,19 @@ export async function downloadFiles(
 ): Promise<void> {
   await ensureOutputSubdir(dir, '.')
   const times: ResultTimes = results ?? new Map<string, number>()
-  if (results === undefined) for (const { path } of files) times.set(path, await modifiedMsOf(join(dir, path)))
+  if (results === undefined) for (const { path } of files) times.set(path, modifiedMsOf(join(dir, path)))
   const root = new RootedDir(dir)
   const total = files.reduce((sum, { size }) => sum + size, 0)
+  const source = new BatchedDownloads(client, files)
   const pending: { path: string; target: string; downloaded: string }[] = []
   const install = async (): Promise<void> => {
     const group = pending.splice(0)
     await syncPaths(group.map(({ downloaded }) => downloaded))
     for (const { path, target, downloaded } of group) {
       // A malicious coordinator can list thousands of likely names and stall until the user creates one (TOCTOU).
-      if (![undefined, times.get(path)].includes(await modifiedMsOf(target)))
-        await backUpUserFile(frontend, join(dir, path))
-      const time = await modifiedMsOf(downloaded)
-      await rename(downloaded, target)
+      if (![undefined, times.get(path)].includes(modifiedMsOf(target))) await backUpUserFile(frontend, join(dir, path))
+      const time = modifiedMsOf(downloaded)
+      renameSync(downloaded, target)
       times.set(path, time)
     }
     await syncPaths(group.map(({ target }) => dirname(target)))
@@ -243,7 +245,7 @@ export async function downloadFiles(
       const target = await root.prepare(checkRelativePath(file.path))
       // Two names may lead to one file, and so to one temporary file.
       if (pending.some(other => other.target.toLowerCase() === target.toLowerCase())) await install()
-      const downloaded = await downloadToTemp(client, file, target, counter, signal)
+      const downloaded = await downloadToTemp(source, file, target, counter, signal)
       if (downloaded === undefined) continue
       if (file.isExecutable === true) await makeExecutable(downloaded)
       pending.push({ path: file.path, target, downloaded })
@@ -268,42 +270,43 @@ export function partialDownloadPath(target: string, { sha256 }: FileRef): string
 
 /** Downloads to a temporary file and returns its path, or undefined if the target already has this content. */
 async function downloadToTemp(
-  client: Nightshift,
+  source: BatchedDownloads,
   file: FileRef,
   target: string,
   counter: TransferCounter,
   signal?: AbortSignal
 ): Promise<string | undefined> {
-  const existing = await stat(target).catch(() => undefined)
+  const existing = tryStat(target)
   if (existing !== undefined && !existing.isFile())
     throw new NightshiftError('NS_E_USAGE', `${target} exists and is not a file`, { remedy: 'choose another --out' })
   if (existing !== undefined && (await fileSha256(target)) === file.sha256) {
     counter.skip(file.size)
+    source.skip(file)
     return undefined
   }
   const partial = partialDownloadPath(target, file)
-  const partialInfo = await lstat(partial).catch(() => undefined)
+  const partialInfo = tryLstat(partial)
   // A hard link, planted by an archive, could point to any of the user's files.
   const isOwn =
     partialInfo?.isFile() === true &&
     partialInfo.nlink === 1 &&
     partialInfo.uid === (process.getuid?.() ?? partialInfo.uid)
   const start = isOwn && partialInfo.size < file.size ? partialInfo.size : 0
-  if (start === 0) await removeFile(partial)
+  if (start === 0 && partialInfo !== undefined) await removeFile(partial)
   counter.skip(start)
   // Another user may have swapped in a symlink since the check (TOCTOU).
   const flags = start > 0 ? constants.O_WRONLY | constants.O_APPEND | constants.O_NOFOLLOW : 'wx'
-  const handle = await open(partial, flags, replacementMode(existing))
+  const fd = openSync(partial, flags, replacementMode(existing))
   let sha256: string
   try {
-    const parts = file.size === 0 ? [] : counter.count(await client.download(file, start, signal))
-    sha256 = await appendHashing(handle, parts)
+    const parts = file.size === 0 ? [] : counter.count(await source.open(file, start, signal))
+    sha256 = await appendHashing(fd, parts)
   } catch (error) {
     // Only an interrupted download is worth resuming.
     if (error instanceof NightshiftError && error.code === 'NS_E_BLOB_CORRUPT') await removeFile(partial)
     throw error
   } finally {
-    await handle.close()
+    closeSync(fd)
   }
   if ((start === 0 ? sha256 : await fileSha256(partial)) !== file.sha256) {
     await removeFile(partial)

@@ -1,11 +1,11 @@
 import { existsSync } from 'node:fs'
-import { stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { checkRelativePath } from '../../model/paths.ts'
 import { replaceFile } from '../../fs/replace-file.ts'
 import { checkOwner } from '../../fs/ownership.ts'
 import { ownText } from '../../fs/read-file.ts'
 import { orUndefined } from '../../util/fallible.ts'
+import { tryStat } from '../../fs/entries.ts'
 
 /** Says whose result a directory holds and lists its files, so that a later result replaces only those. */
 export const RESULT_RECORD = '.nightshift-result.json'
@@ -23,8 +23,8 @@ interface ResultRecord {
  */
 export type ResultTimes = Map<string, number | undefined>
 
-export async function modifiedMsOf(file: string): Promise<number | undefined> {
-  return (await stat(file).catch(() => undefined))?.mtimeMs
+export function modifiedMsOf(file: string): number | undefined {
+  return tryStat(file)?.mtimeMs
 }
 
 export async function writeResultRecord(dir: string, job: string, times: ResultTimes): Promise<void> {
@@ -41,7 +41,7 @@ export async function previousResultFiles(dir: string): Promise<ResultTimes> {
   const found: ResultTimes = new Map()
   for (const [path, modifiedMs] of new Map((await readRecord(dir))?.files.map(file => [file.path, file.modifiedMs]))) {
     const full = join(dir, checkRelativePath(path))
-    if ((await modifiedMsOf(full)) !== modifiedMs) continue
+    if (modifiedMsOf(full) !== modifiedMs) continue
     checkOwner(full)
     found.set(path, modifiedMs)
   }

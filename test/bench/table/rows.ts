@@ -21,7 +21,7 @@ const FILES = 'mkdir in; seq $((N * 200)) | split -l 200 -a 5 -d - in/'
 const TEXT = 'head -c $((N * 768))K /dev/urandom | base64 >input'
 const IMAGE = 'nightshift image import ~/busybox.tar --name localhost/busybox:bench'
 const BARE_SHELL = { 'bare bubblewrap': ['./bare /bin/sh count-host/app/main.sh', 2] } as const
-const SAME_COUNTS = 'cmp <(find out -type f | sort | xargs cat) <(cat theirs/*/lines)'
+const SAME_COUNTS = 'cmp <(cat out/*) <(cat theirs/*/lines)'
 const SAME_PRINTED = 'cmp ours.txt <(cat theirs/*/lines)'
 const TINY = { sizes: [40, 400], unit: 'files', setup: FILES, peers: BARE_SHELL, check: SAME_COUNTS } as const
 
@@ -77,7 +77,7 @@ const JOBS: Readonly<Record<string, Row>> = {
       nightshift job wait $(<id); rm -rf parts; nightshift job get $(<id) --out parts`,
     ours: 'nightshift job get $(<id) --out out',
     peers: { '`cp -r` and `sync`': ['cp -r parts theirs; sync -f theirs', 2] },
-    check: 'diff -r out theirs/parts'
+    check: 'diff -r --exclude=.nightshift-result.json out theirs/parts'
   }
 }
 
@@ -139,7 +139,7 @@ const ENGINES: Readonly<Record<string, Row>> = {
     sizes: [1024, 6000],
     unit: 'pixels square',
     setup: 'ffmpeg -v error -f lavfi -i testsrc2=size=${N}x$N -frames:v 1 input.png',
-    ours: cutAndJoin('tiles', 'mosaic', 'input.png'),
+    ours: cutAndJoin('tiles', 'mosaic', 'input.png', 'copy-png'),
     peers: { Pillow: ['python3 copy_tiles.py input.png theirs', 2] },
     check: 'pixels() { ffmpeg -v error -i $1 -pix_fmt rgb24 -f md5 -; }; [ $(pixels out/*) = $(pixels theirs/all.png) ]'
   },
@@ -148,7 +148,7 @@ const ENGINES: Readonly<Record<string, Row>> = {
     sizes: [60, 600],
     unit: 's',
     setup: 'ffmpeg -v error -f lavfi -i testsrc2=size=640x360:duration=$N -preset ultrafast -g 50 input.mp4',
-    ours: cutAndJoin('video-time', 'video', 'input.mp4'),
+    ours: cutAndJoin('video-time', 'video', 'input.mp4', 'copy-mp4'),
     peers: {
       ffmpeg: [
         `cd theirs; ffmpeg -v error -i ../input.mp4 -c copy -f segment -segment_time 30 -segment_list list.ffconcat %d.mp4

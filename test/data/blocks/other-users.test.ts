@@ -18,7 +18,7 @@ import { describe, expect, it, onTestFinished } from 'vitest'
 import type { ApiClient } from '../../../src/sdk/client/api-client.ts'
 import { ResultFile } from '../../../src/sdk/client/job.ts'
 import { linkIntoDataDir } from '../../../src/sdk/client/linked-input.ts'
-import { uploadFile } from '../../../src/sdk/client/uploads.ts'
+import { uploadFiles } from '../../../src/sdk/client/uploads.ts'
 import { readEndpoint } from '../../../src/api/endpoint.ts'
 import { readBlock } from '../../../src/data/blocks/block-directory.ts'
 import { readJsonObject } from '../../../src/data/blocks/json-file.ts'
@@ -94,7 +94,7 @@ describe.runIf(process.getuid?.() === 0)('a directory owned by another local use
     await symlink(join(home, 'mail'), join(theirs, 'data'))
     const [file] = (await openSource(join(theirs, 'data'))).files
     const client = { hasContent: async () => true } as unknown as ApiClient
-    await expect(uploadFile(client, file!, undefined)).rejects.toThrow(OTHER_USER_ERROR)
+    await expect(uploadFiles(client, [file!])).rejects.toThrow(OTHER_USER_ERROR)
     expect(await linkIntoDataDir(home, file!)).toBeUndefined()
     // A file that really is in their directory is hard-linked.
     await rename(join(home, 'mail'), join(theirs, 'data'))

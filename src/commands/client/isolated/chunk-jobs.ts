@@ -1,18 +1,15 @@
 import { randomBytes } from 'node:crypto'
 import { resolve } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
-import { createSemaphore, mapLimited } from '../../../util/limits/semaphore.ts'
 import { requestWithReconnect, type ReconnectOptions, followLogs } from '../../../sdk/client/follow.ts'
 import type { JobClient } from '../../../sdk/client/jobs-api.ts'
-import { uploadBlock } from '../../../sdk/client/uploads.ts'
+import { uploadBlock, uploadFiles } from '../../../sdk/client/uploads.ts'
 import type { LogLine } from '../../../coordinator/io/job-logs.ts'
 import type { MachineView } from '../../../coordinator/reports/views.ts'
 import { asNightshiftError, NightshiftError } from '../../../model/errors.ts'
-import type { FileRef } from '../../../model/files.ts'
 import type { AbortAfter } from '../../../model/job.ts'
 import type { JobView } from '../../../model/job-view.ts'
 import { newJobId } from '../../../model/ids.ts'
-import { sha256Of } from '../../../fs/file-hash.ts'
 import { UNATTENDED } from '../../../sdk/frontend.ts'
 import { imageTools } from '../../../sdk/images.ts'
 import type { RecordedJob } from '../journal.ts'
@@ -42,7 +39,6 @@ const [MIN_CHUNK_MS, MAX_CHUNK_MS] = [1000, 10_000]
 /** Without a trial, a chunk has about this share of the commands that are left for a slot. */
 const UNMEASURED_CHUNK_SHARE = 1 / 50
 const CHUNK_TIMEOUT_S = 86_400
-const CONCURRENT_UPLOADS = 4
 
 type CountFor = (left: number) => number
 
@@ -305,17 +301,12 @@ export class ChunkJobs<C extends FilledCommand> {
       const client = connected.within(signal)
       await client.jobs.check({ ...job, run: true }, [['app', app]])
       const { hash } = await uploadBlock(client, app, false, signal)
-      const files = await mapLimited(
-        createSemaphore(CONCURRENT_UPLOADS),
-        chunks,
-        async ({ parts, bytes }, i): Promise<FileRef> => {
-          signal.throwIfAborted()
-          const path = `chunk-${String(i).padStart(7, '0')}`
-          const sha256 = await sha256Of(readParts(parts))
-          if (await client.hasContent(sha256)) return { path, size: bytes, sha256 }
-          return { path, ...(await client.upload(readParts(parts), signal)) }
-        }
-      )
+      const sources = chunks.map(({ parts, bytes }, i) => ({
+        path: `chunk-${String(i).padStart(7, '0')}`,
+        size: bytes,
+        open: () => readParts(parts)
+      }))
+      const files = await uploadFiles(client, sources, signal)
       return await client.jobs.submit({ ...job, app: `sha256:${hash}`, files })
     })
   }

@@ -285,7 +285,7 @@ export class Checkpointer {
       const maxBytes = this.#options.maxBytes()
       if (bytes > maxBytes) throw new Error(`it is larger than the ${Math.floor(maxBytes / MIB)} MiB allowed here`)
       // the copy and the archive exist together
-      if (await isDiskLow(dir, 2 * bytes)) throw new Error("the worker's disk is nearly full")
+      if (isDiskLow(dir, 2 * bytes)) throw new Error("the worker's disk is nearly full")
       await copyState(state, output, root)
       return { state, ranMs: this.ranMs }
     } finally {
