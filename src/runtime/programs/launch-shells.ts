@@ -35,7 +35,7 @@ export class LaunchShells {
 
   /**
    * Starts bubblewrap.
-   * @param owner only tasks with the same one share a shell, since an app can lower the priority of its process group
+   * @param owner only tasks with the same one share a shell, since an app can signal its process group
    */
   async launch(launch: Launch, owner: string): Promise<Launched> {
     const inside = setenvArgs(launch.inside ?? {})

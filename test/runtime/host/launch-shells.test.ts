@@ -31,10 +31,11 @@ describe.runIf(process.platform === 'linux')('the shell that starts sandboxes', 
     await vi.waitFor(() => expect(shells()).toEqual([]), 30_000)
   })
 
-  test("does not pass an app's lowered priority on to another", async () => {
-    const { outputOf } = await open()
-    const usual = await outputOf(hostTask('nice'))
-    expect(await outputOf(hostTask('renice -n 19 -g 0 >/dev/null 2>&1; nice'))).toBe('19\n')
-    expect(await outputOf(hostTask('nice'))).toBe(usual)
+  test('is not shared between apps', async () => {
+    const { shells, outputOf } = await open()
+    await outputOf(hostTask('true'))
+    const before = shells()
+    await outputOf(hostTask('true'))
+    expect(shells().filter(name => !before.includes(name))).toHaveLength(1)
   })
 })
