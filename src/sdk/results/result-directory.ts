@@ -9,7 +9,7 @@ import { RootedDir } from '../../fs/rooted-dir.ts'
 import { autoLoadedIn } from '../auto-loaded.ts'
 import type { JobOutputFile } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import type { FileRef, ResultFileRef } from '../../model/files.ts'
+import { type FileRef, type ResultFileRef, totalSize } from '../../model/files.ts'
 import { foldPathSpelling, checkRelativePath, defuseGitPath } from '../../model/paths.ts'
 import { counted, someOf } from '../../model/labels.ts'
 import type { Frontend, TransferCounter } from '../frontend.ts'
@@ -29,8 +29,8 @@ import { containsApprovedPath } from '../approval/protected-files.ts'
 import { tryLstat, tryStat } from '../../fs/entries.ts'
 import { BatchedDownloads } from '../client/small-content.ts'
 
-/** Downloads are synced together, and then get their names. A large one ends its group. */
-const SYNC_GROUP = { files: 128, largeBytes: 1024 ** 2 } as const
+/** Downloads are synced together, and then get their names. */
+const SYNC_GROUP = { files: 128, bytes: 32 * 1024 ** 2 } as const
 
 export interface SaveOptions extends OverwriteOptions {
   readonly signal?: AbortSignal | undefined
@@ -225,9 +225,8 @@ export async function downloadFiles(
   const times: ResultTimes = results ?? new Map<string, number>()
   if (results === undefined) for (const { path } of files) times.set(path, modifiedMsOf(join(dir, path)))
   const root = new RootedDir(dir)
-  const total = files.reduce((sum, { size }) => sum + size, 0)
   const source = new BatchedDownloads(client, files)
-  const pending: { path: string; target: string; downloaded: string }[] = []
+  const pending: { path: string; size: number; target: string; downloaded: string }[] = []
   const install = async (): Promise<void> => {
     const group = pending.splice(0)
     await syncPaths(group.map(({ downloaded }) => downloaded))
@@ -248,11 +247,11 @@ export async function downloadFiles(
       const downloaded = await downloadToTemp(source, file, target, counter, signal)
       if (downloaded === undefined) continue
       if (file.isExecutable === true) await makeExecutable(downloaded)
-      pending.push({ path: file.path, target, downloaded })
-      if (pending.length >= SYNC_GROUP.files || file.size >= SYNC_GROUP.largeBytes) await install()
+      pending.push({ path: file.path, size: file.size, target, downloaded })
+      if (pending.length >= SYNC_GROUP.files || totalSize(pending) >= SYNC_GROUP.bytes) await install()
     }
   }
-  await frontend.transfer(`fetching ${what}`, total, download).finally(install)
+  await frontend.transfer(`fetching ${what}`, totalSize(files), download).finally(install)
 }
 
 /** Whoever may read the file may then run it. A result cannot choose any other bit of its mode. */
