@@ -176,7 +176,7 @@ export function lease(
     ...(isFastPath && canSkipCommitment(job, chunk) ? { showsAtOnce: true } : {}),
     ...(isAdaptive(job) && revealedAttempts(chunk).length > 0 ? { isCheck: true } : {}),
     ...(verification === 'probation' ? { ofNewcomer: true } : {}),
-    ...(mayRunWarm(job, chunk, worker.peer) ? { mayBeWarm: true } : {}),
+    ...(mayRunWarm(job, chunk, worker.peer, verification === 'trusted') ? { mayBeWarm: true } : {}),
     ...how,
     holdId: billing.holdId(id),
     leasedAt: turn.now,

@@ -4,6 +4,7 @@ import { isWarmApp } from '../../model/block.ts'
 import { type Attempt, openAttempts, resultsDiffer } from '../attempt.ts'
 import type { Chunk, Job } from '../job-state.ts'
 import { isAuthoritative } from './attempt-policy.ts'
+import { longRunMs } from '../scheduling/estimates.ts'
 
 /** Stands for all warm results among a job's doubted workers. It is no peer ID and no address. */
 export const WARM_RESULTS = 'warm results'
@@ -35,9 +36,19 @@ export function runsWarm({ record }: Job): boolean {
   return isWarmApp(record.spec.app.manifest) && record.leftoverState === undefined
 }
 
-/** Whether the chunk's next run on this machine may share a process with other chunks. */
-export function mayRunWarm(job: Job, chunk: Chunk, worker: string): boolean {
+/** Bounds the work that a worker can cause by naming earlier chunks. */
+export const MAX_REPLAY_MS = 600_000
+
+/**
+ * Whether the chunk's next run on this machine may share a process with other chunks. Chunks that are too long to be
+ * replayed gain little from that, and a forger would gain an excuse.
+ */
+export function mayRunWarm(job: Job, chunk: Chunk, worker: string, isTrusted: boolean): boolean {
   return (
-    runsWarm(job) && chunk.runsCold !== true && job.live.tallies.get(worker)?.runsCold !== true && !resultsDiffer(chunk)
+    runsWarm(job) &&
+    (isTrusted || longRunMs(job) < MAX_REPLAY_MS) &&
+    chunk.runsCold !== true &&
+    job.live.tallies.get(worker)?.runsCold !== true &&
+    !resultsDiffer(chunk)
   )
 }

@@ -179,8 +179,8 @@ export function runCell(cell: Cell, seed: number): Outcome {
     }
   }
   const job = network.coordinator.jobs.get(ID)
-  if (job?.record.leftoverState !== undefined)
-    throw new Error(`${attack}, seed ${seed}: an app without state went cold`)
+  if (job?.record.leftoverState?.isProved === true)
+    throw new Error(`${attack}, seed ${seed}: an app without state was proved to have some`)
   const struckErrors = errors.filter(error =>
     network.coordinator.incidents.some(
       ({ worker, chunk, epoch }) => worker === error.worker && chunk === error.chunk && epoch === error.epoch

@@ -141,6 +141,12 @@ describe('a trusted worker whose app the coordinator cannot run', () => {
   })
 })
 
+it('runs chunks that are too long to be replayed cold, except on trusted workers', () => {
+  const config = { estimate: 600, replicas: 1 }
+  expect(run({ honest: 1, config, chunks: 3 }).coldRuns).toHaveLength(3)
+  expect(run({ honest: 1, config, chunks: 3, trusted: ['w0'] }).coldRuns).toEqual([])
+})
+
 it('does not take a non-deterministic app for one with state', () => {
   const net = new SimulatedNetwork(1, { trusted: ['w'], erratic: () => true })
   net.addWorker('w', HONEST)

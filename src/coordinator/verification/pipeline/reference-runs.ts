@@ -27,7 +27,7 @@ import { isAuditedHere } from './decide.ts'
 import { onFailed } from './failures.ts'
 import { recallUnverifiable } from './nondeterminism.ts'
 import { withdrawUnpaidWarmResults } from './leftover-state.ts'
-import { historyOf, mayRunWarm } from '../warm-runs.ts'
+import { historyOf, MAX_REPLAY_MS, mayRunWarm } from '../warm-runs.ts'
 import { workMs } from '../../scheduling/estimates.ts'
 import { dueRepeat, isRepeatDue, referenceResult } from './repeat-runs.ts'
 import { askForReveals } from './reveal-requests.ts'
@@ -181,7 +181,7 @@ export function startReferenceRun(turn: Turn, job: Job, chunk: Chunk): void {
   const repeat = dueRepeat(state, job, chunk)
   const replayed = repeat?.replays
   const delayMs = replayed === undefined ? repeatDelayMs(turn, job, chunk) : 0
-  const isWarm = repeat === undefined && mayRunWarm(job, chunk, state.self)
+  const isWarm = repeat === undefined && mayRunWarm(job, chunk, state.self, runsHere(state, job))
   useCurrentApp(job, chunk)
   chunk.epoch++
   const attempt: Attempt = {
@@ -213,9 +213,6 @@ export function startReferenceRun(turn: Turn, job: Job, chunk: Chunk): void {
     ...(replayed === undefined ? {} : { after: historyOf(replayed).slice(-Math.ceil(MAX_REPLAY_MS / workMs(job))) })
   })
 }
-
-/** Bounds the work that a worker can cause by naming earlier chunks. */
-const MAX_REPLAY_MS = 600_000
 
 /** Zip files count time in steps of two seconds. */
 const CLOCK_STEP_MS = 2000
