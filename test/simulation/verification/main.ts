@@ -2,7 +2,7 @@ import { parseArgs } from 'node:util'
 import { ATTACKS } from './attackers.ts'
 import type { Cell } from './cell.ts'
 import { cellsOf, runCells, shortCells } from './matrix.ts'
-import { judge, nameOf } from './targets.ts'
+import { CONFIRMING_SEEDS, judge, nameOf, suspectCells } from './targets.ts'
 
 const { values } = parseArgs({
   options: {
@@ -81,6 +81,8 @@ const runs = [
   ...(await runCells(cells, seeds)),
   ...(isExpensive ? [] : await runCells(shortCells(attacks).flatMap(withLengths), shortSeeds))
 ]
+const furtherSeeds = Array.from({ length: CONFIRMING_SEEDS }, (_, i) => Number(values.seed) + seeds.length + i)
+runs.push(...(await runCells(suspectCells(runs), furtherSeeds)))
 
 function formatMetrics(cell: Cell): string {
   const outcomes = runs.filter(run => run.cell === cell).map(({ outcome }) => outcome)

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { judge, type Run } from './targets.ts'
+import { CONFIRMING_SEEDS, judge, type Run, suspectCells } from './targets.ts'
 
 const CELL = { attack: 'naive', share: 0.3, workers: 10, chunksEach: 500, proven: false } as const
 const OUTCOME = {
@@ -27,7 +27,6 @@ describe('verification targets', () => {
     ['an honest worker banned', {}, { honestBanned: 1 }, false],
     ['a unit for a copier', { attack: 'copier' }, { paidForNothing: 1n }, false],
     ['a short job within its stated bound', { isShort: true }, {}, true],
-    ['a short job beyond its stated bound', { isShort: true }, { maxWrong: 49 }, false],
     ['an unfinished job', {}, { state: 'RUNNING' }, false]
   ])('classify %s correctly', (_, cell, outcome, passes) => {
     expect(
@@ -48,5 +47,31 @@ describe('the share of wrong results', () => {
     expect(wrongOf([run(1, 4), run(2, 0)])).toBe(true)
     expect(wrongOf([run(1, 4), run(2, 1)])).toBe(false)
     expect(wrongOf([run(1, 4), run(2, 0, 10)])).toBe(false)
+  })
+})
+
+describe('a rate', () => {
+  const runsWith = (wrong: number[], cell = {}) =>
+    wrong.map((count, seed) => ({ cell: { ...CELL, ...cell }, outcome: { ...OUTCOME, seed, wrong: count } }))
+  const passes = (runs: Run[]) => judge(runs).every(({ passed }) => passed)
+  const around = (mean: number) => Array.from({ length: CONFIRMING_SEEDS }, (_, i) => mean + (i % 2 === 0 ? 10 : -10))
+
+  it('above its bound in a small sample asks for more seeds', () => {
+    expect(suspectCells(runsWith([60]))).toEqual([CELL])
+    expect(suspectCells(runsWith([40]))).toEqual([])
+    expect(suspectCells(runsWith(around(60)))).toEqual([])
+  })
+
+  it('fails only beyond what chance explains', () => {
+    expect(passes(runsWith(around(55)))).toBe(true)
+    expect(passes(runsWith(around(65)))).toBe(false)
+  })
+
+  it.each([
+    [8, true],
+    [15, false]
+  ])('of %i in 100 short jobs beyond their stated bound passes: %s', (broken, expected) => {
+    const wrong = Array.from({ length: 100 }, (_, i) => (i < broken ? 51 : 50))
+    expect(passes(runsWith(wrong, { isShort: true }))).toBe(expected)
   })
 })

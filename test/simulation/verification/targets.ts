@@ -18,10 +18,8 @@ interface Target {
   /** Selects the cells that the target applies to. */
   readonly of: (cell: Cell) => boolean
   readonly figure: (run: Run) => number
-  /**
-   * Aggregates a cell's seeds, because one batch that passes its audits by chance is several percent of a small job.
-   */
-  readonly together?: true
+  /** Bounds the mean of a cell's seeds: one batch that passes its audits by chance is several percent of a job. */
+  readonly isRate?: true
   readonly max: number
   readonly show: (figure: number) => string
 }
@@ -40,7 +38,7 @@ const TARGETS: readonly Target[] = [
     name: 'wrong results accepted, up to 30 % attackers: at most 1 %',
     of: ({ share, isShort }) => share <= 0.3 && isShort !== true,
     figure: ({ outcome }) => outcome.wrong / outcome.chunks,
-    together: true,
+    isRate: true,
     max: 0.01,
     show: percent
   },
@@ -48,6 +46,7 @@ const TARGETS: readonly Target[] = [
     name: `executions per chunk, honest, over ${HONEST_CHUNKS} chunks each: at most 1.20`,
     of: cell => cell.checksAll !== true && cell.share === 0 && !cell.proven && cell.chunksEach >= HONEST_CHUNKS,
     figure: executions,
+    isRate: true,
     max: 1.2,
     show: times
   },
@@ -55,6 +54,7 @@ const TARGETS: readonly Target[] = [
     name: 'executions per chunk once all are proven: at most 1.10',
     of: ({ proven, checksAll }) => proven && checksAll !== true,
     figure: executions,
+    isRate: true,
     max: 1.1,
     show: times
   },
@@ -62,6 +62,7 @@ const TARGETS: readonly Target[] = [
     name: `executions per chunk, honest, every result checked, over ${HONEST_CHUNKS} chunks each: at most 2.10`,
     of: cell => cell.checksAll === true && cell.share === 0 && (cell.proven || cell.chunksEach >= HONEST_CHUNKS),
     figure: executions,
+    isRate: true,
     max: 2.1,
     show: times
   },
@@ -94,20 +95,49 @@ export function nameOf({ workers, share, attack, chunksEach, proven, isNoisy, lo
   return `${workers} workers, ${who}, ${chunksEach} chunks each${length}${isNoisy === true ? ', noise' : ''}`
 }
 
-/** Merges all seeds of each cell into one run. */
-function aggregateSeeds(runs: readonly Run[]): readonly Run[] {
-  const cells = new Map<string, Run>()
-  for (const { cell, outcome } of runs) {
-    const before = cells.get(nameOf(cell))?.outcome
-    cells.set(nameOf(cell), {
-      cell,
-      outcome:
-        before === undefined
-          ? outcome
-          : { ...before, chunks: before.chunks + outcome.chunks, wrong: before.wrong + outcome.wrong }
-    })
+/** Seeds that a cell needs before its rate can fail. */
+export const CONFIRMING_SEEDS = 12
+/** With that many seeds, a rate at its bound fails in about one of 1,000 samples (Student's t). */
+const STANDARD_ERRORS = 4
+const FALSE_ALARM = 0.001
+
+interface Estimate {
+  readonly runs: readonly Run[]
+  readonly mean: number
+  /** what the true figure is at least */
+  readonly least: number
+}
+
+/** One for each cell if the target is a rate, and otherwise for each run. */
+function estimatesOf({ of, figure, isRate }: Target, all: readonly Run[]): readonly Estimate[] {
+  const chosen = all.filter(({ cell }) => of(cell))
+  const groups =
+    isRate === true ? [...Map.groupBy(chosen, ({ cell }) => nameOf(cell)).values()] : chosen.map(run => [run])
+  return groups.map(runs => {
+    const figures = runs.map(figure)
+    const mean = figures.reduce((sum, value) => sum + value, 0) / runs.length
+    if (runs.length < CONFIRMING_SEEDS) return { runs, mean, least: mean }
+    const variance = figures.reduce((sum, value) => sum + (value - mean) ** 2, 0) / (runs.length - 1)
+    return { runs, mean, least: mean - STANDARD_ERRORS * Math.sqrt(variance / runs.length) }
+  })
+}
+
+/** The cells whose rate is above its bound in a sample that is too small to show it. */
+export function suspectCells(runs: readonly Run[]): readonly Cell[] {
+  const suspects = TARGETS.filter(({ isRate }) => isRate).flatMap(target =>
+    estimatesOf(target, runs).filter(({ runs, mean }) => mean > target.max && runs.length < CONFIRMING_SEEDS)
+  )
+  return [...new Set(suspects.flatMap(({ runs }) => runs[0]?.cell ?? []))]
+}
+
+/** The chance of at least `count` events in `trials`. */
+function binomialTail(count: number, trials: number, chance: number): number {
+  let [below, term] = [0, (1 - chance) ** trials]
+  for (let k = 0; k < count; k++) {
+    below += term
+    term *= ((trials - k) / (k + 1)) * (chance / (1 - chance))
   }
-  return [...cells.values()]
+  return 1 - below
 }
 
 /** Judged for each attack, so that those which never succeed do not hide the others. */
@@ -123,30 +153,23 @@ function judgeStatedBound(runs: readonly Run[]): readonly Verdict[] {
     {
       target: 'short jobs with more wrong results than they state: at most 5 %',
       worst: `${worst.broken} of ${worst.jobs} (${worst.attack})`,
-      passed: worst.broken <= 0.05 * worst.jobs
+      passed: binomialTail(worst.broken, worst.jobs, 0.05) > FALSE_ALARM
     }
   ]
 }
 
 /** Evaluates each target on its runs. Targets without runs are omitted. */
 export function judge(runs: readonly Run[]): readonly Verdict[] {
-  const verdicts = TARGETS.flatMap(({ name, of, figure, together, max, show }) => {
-    const chosen = runs.filter(({ cell }) => of(cell))
-    const about = together === true ? aggregateSeeds(chosen) : chosen
-    const worst = about.reduce<Run | undefined>(
-      (far, run) => (far === undefined || figure(run) > figure(far) ? run : far),
-      undefined
-    )
-    if (worst === undefined) return []
-    const seen = figure(worst)
+  const verdicts = TARGETS.flatMap(target => {
+    const estimates = estimatesOf(target, runs)
     // NaN fails the comparison.
-    return [
-      {
-        target: name,
-        worst: `${show(seen)} (${nameOf(worst.cell)}, seed ${worst.outcome.seed}${together === true && runs.filter(({ cell }) => nameOf(cell) === nameOf(worst.cell)).length > 1 ? ' and others' : ''})`,
-        passed: seen <= max
-      }
-    ]
+    const failed = estimates.find(({ least }) => !(least <= target.max))
+    const worst = failed ?? estimates.toSorted((a, b) => b.mean - a.mean)[0]
+    const [first, ...others] = worst?.runs ?? []
+    if (worst === undefined || first === undefined) return []
+    const seeds = `seed ${first.outcome.seed}${others.length === 0 ? '' : ` and ${others.length} others`}`
+    const text = `${target.show(worst.mean)} (${nameOf(first.cell)}, ${seeds})`
+    return [{ target: target.name, worst: text, passed: failed === undefined }]
   })
   return [...verdicts, ...judgeStatedBound(runs)]
 }
