@@ -67,7 +67,9 @@ describe.runIf(hasNetworks)('on volunteers without root, beside a forger', { tim
     await until(async () => (await machines.run('nightshift node list')).code === 0)
     await machines.output(`nightshift job wait ${id} --out honest`)
     expect(await pool.json(`job describe ${id}`)).toMatchObject({ strikes: 0, assets: { 'image.models': {} } })
-    expect((await machines.output(`nightshift job logs ${id}`)).match(/set up$/gm)?.length).toBeLessThan(CHUNKS)
+    // of 24 runs on volunteers; the coordinator's checks are cold on purpose
+    const loads = await machines.output(`nightshift job logs ${id} | grep -v ' coordinator ' | grep -c 'set up$'`)
+    expect(Number(loads)).toBeLessThan(CHUNKS)
 
     await runWithForger(pool, app, options, ['main.py', 'serve(handle_chunk)', FORGERY])
     await machines.output('diff -r --exclude=.nightshift-result.json honest out')
