@@ -148,6 +148,20 @@ export function assetsNamedBy({ name, assets }: { readonly name: string; readonl
   })
 }
 
+/**
+ * An app that has slots would ignore any other, and run with the asset that the user meant to replace.
+ * @param known what the app gets anyway
+ * @throws NS_E_USAGE
+ */
+export function requireKnownSlots(app: string, known: object, given: object = {}): void {
+  const slots = Object.keys(known).filter(slot => slot !== IMAGE_MODELS_SLOT)
+  const unknown = Object.keys(given).find(slot => !slots.includes(slot))
+  if (slots.length === 0 || unknown === undefined) return
+  throw new NightshiftError('NS_E_USAGE', `${app} has no slot ${unknown} for an asset`, {
+    remedy: `use ${slots.join(' or ')}, or add ${unknown} to "assets" in its manifest.json`
+  })
+}
+
 export function noAssetsOn({ name, platform }: { readonly name: string; readonly platform: string }): NightshiftError {
   return new NightshiftError('NS_E_PLATFORM', `${name} runs on ${platform}, which has no assets`, {
     remedy: 'put the files into its directory app/, or use the platform "docker" or "host", without --allow-wasm'

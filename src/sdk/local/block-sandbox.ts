@@ -42,7 +42,13 @@ import { LocalImages } from './local-images.ts'
 import type { MachineVariant } from './machine-variants.ts'
 import { checkerConfigOf, withCheckerRequirements } from '../../model/checker-config.ts'
 import { resultCheckerLimits } from '../../data/blocks/result-checker.ts'
-import { type AssetSources, assetsNamedBy, IMAGE_MODELS_SLOT, noAssetsOn } from '../../model/asset.ts'
+import {
+  type AssetSources,
+  assetsNamedBy,
+  IMAGE_MODELS_SLOT,
+  noAssetsOn,
+  requireKnownSlots
+} from '../../model/asset.ts'
 import { type HashedFile, localInputFiles } from '../../storage/pieces/local-files.ts'
 import type { ApiClient } from '../client/api-client.ts'
 import { findCoordinator } from '../client/connect.ts'
@@ -260,6 +266,7 @@ async function assetsFor(
   { pinned, typed }: Omit<AssetOptions, 'connect'> = {}
 ): Promise<Task['assets']> {
   const named: Record<string, string> = { ...assetsNamedBy(manifest), ...pinned }
+  requireKnownSlots(manifest.name, named, typed)
   if (typeof models === 'string') named[IMAGE_MODELS_SLOT] ??= `sha256:${models}`
   if (typeof models === 'object') delete named[IMAGE_MODELS_SLOT]
   if (!hasShell(manifest.platform) && Object.keys({ ...named, ...typed }).length > 0) throw noAssetsOn(manifest)

@@ -130,6 +130,13 @@ serve(lambda: pathlib.Path(os.environ['TASK_RESULTS_DIR'], 'out').write_text(wor
     ],
     ['name and source exchanged', 'nightshift asset push ./old x', 'NS_E_USAGE'],
     ['no slot', 'nightshift job run --app ./say --asset ./old', 'NS_E_USAGE'],
+    ['a misspelt slot', 'nightshift job run --app ./say --asset modle=./new', 'NS_E_USAGE'],
+    ['a misspelt slot in a test', 'nightshift app test say --input one.txt --asset modle=./new', 'NS_E_USAGE'],
+    [
+      'a misspelt slot in an update',
+      'nightshift job update $(nightshift job run --open --app ./say --id-only) --asset modle=words',
+      'NS_E_USAGE'
+    ],
     ['a name that is also a directory', 'nightshift job run --app ./say --asset model=old', 'NS_E_USAGE'],
     ['a model without its owner', 'nightshift asset push x hf:t5', 'NS_E_ASSET'],
     ['hidden files', 'mkdir -p keyed; echo 1 >keyed/.env; nightshift asset push x ./keyed', 'NS_E_USAGE'],

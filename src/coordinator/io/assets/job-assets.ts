@@ -6,6 +6,7 @@ import {
   assetVersions,
   noAssetsOn,
   type PinnedAssets,
+  requireKnownSlots,
   UNPULLED_ASSET,
   UNSENT_ASSET
 } from '../../../model/asset.ts'
@@ -31,13 +32,14 @@ export interface Pinning extends AssetRequest {
 
 /**
  * A block with the current versions of the assets that its manifest and the request name.
- * @throws NS_E_ASSET, NS_E_ASSET_PRIVATE, NS_E_PLATFORM
+ * @throws NS_E_ASSET, NS_E_ASSET_PRIVATE, NS_E_PLATFORM, NS_E_USAGE
  */
 export async function withPinnedAssets(io: CoordinatorIo, block: Block, pinning: Pinning): Promise<Block> {
   const { manifest } = block
   const named = assetsNamedBy(manifest)
   const namedBefore = pinning.before === undefined ? {} : assetsNamedBy(pinning.before.manifest)
   const kept = Object.entries(pinning.before?.assets ?? {}).filter(([slot]) => named[slot] === namedBefore[slot])
+  requireKnownSlots(manifest.name, { ...named, ...Object.fromEntries(kept) }, pinning.assets)
   const unchanged = new Set(kept.map(([slot]) => slot))
   const wanted = {
     ...Object.fromEntries(Object.entries(named).filter(([slot]) => !unchanged.has(slot))),
