@@ -5,18 +5,23 @@ import buildWhenChanged from '../../support/build.ts'
 import { UserMachines } from '../../support/user-machines.ts'
 import { median, ROUNDS } from '../measurement.ts'
 import { CACHE, Testbed, type TimedRun } from '../transfer/testbed.ts'
+import { timeImageBuild } from './image-build.ts'
 import { type Row, ROWS } from './rows.ts'
 
 /** A Python with the package `hyperqueue`, which an unprivileged user can run. */
 const HYPERQUEUE_PYTHON = process.env['NIGHTSHIFT_BENCH_PYTHON'] ?? 'python3'
+const SIZES = ['small', 'large']
 
 /**
  * Times everything that users call, on new nodes, beside the fastest peer or the bare work. Needs root.
  * @param wanted names of rows, each with an optional `:small` or `:large`; default: all
  */
 export async function benchTable(wanted: readonly string[]): Promise<void> {
-  const unknown = wanted.find(name => !Object.hasOwn(ROWS, name.split(':')[0] ?? ''))
-  if (unknown !== undefined) throw new Error(`there is no row ${unknown}; choose of ${Object.keys(ROWS).join(', ')}`)
+  const names = [...Object.keys(ROWS), 'build']
+  const unknown = wanted.find(name => !names.includes(name.split(':')[0] ?? ''))
+  if (unknown !== undefined) throw new Error(`there is no row ${unknown}; choose of ${names.join(', ')}`)
+  const sizesOf = (name: string): readonly string[] =>
+    SIZES.filter(size => wanted.length === 0 || wanted.includes(name) || wanted.includes(`${name}:${size}`))
   buildWhenChanged()
   const bed = new Testbed(await UserMachines.make())
   // the nodes are daemons, which a signal to this process does not reach
@@ -27,12 +32,24 @@ export async function benchTable(wanted: readonly string[]): Promise<void> {
     console.log('| work | input | Nightshift | peer | ratio (goal) | CPU of coordinator; worker |')
     console.log('|---|---|---|---|---|---|')
     for (const [name, row] of Object.entries(ROWS))
-      for (const [index, label] of ['small', 'large'].entries())
-        if (wanted.length === 0 || wanted.includes(name) || wanted.includes(`${name}:${label}`))
-          console.log(await measure(bed, row, row.sizes[index] ?? 0).catch((error: unknown) => failed(row, error)))
+      for (const size of sizesOf(name)) {
+        const measured = measure(bed, row, row.sizes[SIZES.indexOf(size)] ?? 0)
+        console.log(await measured.catch((error: unknown) => failed(row, error)))
+      }
+    for (const size of sizesOf('build')) console.log(measureImageBuild(size))
   } finally {
     await bed.close()
   }
+}
+
+function ratioText(ratio: number, goal: number): string {
+  return `${ratio > goal ? `**${ratio.toFixed(2)}**` : ratio.toFixed(2)} (${goal})`
+}
+
+function measureImageBuild(size: string): string {
+  const { input, ours, theirs } = timeImageBuild(size)
+  const peer = `\`pip\` and \`tar -z\` ${theirs.toFixed(2)} s`
+  return `| \`image build\` | ${input} | ${ours.toFixed(2)} s | ${peer} | ${ratioText(ours / theirs, 2)} | |`
 }
 
 function failed({ title }: Row, error: unknown): string {
@@ -83,10 +100,7 @@ async function measure(bed: Testbed, row: Row, size: number): Promise<string> {
     await time(row.check)
   }
   const seconds = median(ours.map(run => run.seconds))
-  const ratios = peers.map(({ times, goal }) => {
-    const ratio = seconds / median(times)
-    return `${ratio > goal ? `**${ratio.toFixed(2)}**` : ratio.toFixed(2)} (${goal})`
-  })
+  const ratios = peers.map(({ times, goal }) => ratioText(seconds / median(times), goal))
   const cpu = (['coordinator', 'worker'] as const).map(
     node => `${median(ours.map(run => run[node].cpuS)).toFixed(2)} s`
   )
