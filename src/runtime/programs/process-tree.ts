@@ -193,7 +193,7 @@ async function measureOne(
   proc: ProcReader
 ): Promise<{ cpuMs: number; bytes: number; threads: number }> {
   // the main thread may have exited and would then report no memory
-  const thread = threads.at(-1) ?? pid
+  const thread = threads.find(id => id !== String(pid)) ?? pid
   const [stat, memory] = await Promise.all([proc.file(pid, 'stat'), proc.file(pid, `task/${thread}/statm`)])
   const [, resident = '0', shared = '0'] = memory?.split(' ') ?? []
   const bytes = (Number(resident) - Number(shared)) * pageBytes()
