@@ -1,4 +1,3 @@
-import { writeSync } from 'node:fs'
 import { type FileHandle, mkdir, open, readdir, rename, stat, truncate } from 'node:fs/promises'
 import { join } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
@@ -134,8 +133,8 @@ export class Mirror {
     if (this.#file === undefined) throw new NightshiftError('NS_E_INTERNAL', 'the mirror has no snapshot to follow')
     for (const text of texts) {
       const bytes = this.#buffer.subarray(0, this.#buffer.write(text, 'utf8'))
-      // A write may be partial. It only reaches the page cache, which is quicker than a trip to the thread pool.
-      for (let at = 0; at < bytes.length;) at += writeSync(this.#file.fd, bytes, at)
+      // a write may be partial; appendFile handles that, at twice the cost
+      for (let at = 0; at < bytes.length;) at += (await this.#file.write(bytes, at)).bytesWritten
       this.#bytes += bytes.length
     }
     this.#position = positions.at(-1) ?? this.#position
