@@ -35,7 +35,7 @@ it('prevents shell injection in the generated command', () => {
   const command = commandOf({ ...EMPTY, app: 'tool', name: "it's\u0003\ntouch here", config }, [])
   expect(command).toContain("'--x; touch here #'")
   expect(command).toContain('--retries 3')
-  expect(command).toContain("--name 'it'\\''s\ntouch here'")
+  expect(command).toContain(`--name 'it'\\''s'"$(printf '\\3')"'\ntouch here'`)
 })
 
 it("copying another user's job drops its template id, which could match one's own", () => {

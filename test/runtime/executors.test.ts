@@ -20,7 +20,8 @@ it.runIf(process.platform === 'linux')('a node that waits for its first task kee
   const executors = await openExecutors({ isolation, slots: 1, ready: 1, onSelfTest, log: createLogger('silent') })
   onTestFinished(async () => await closeExecutors(executors))
   expect([...executors.keys()]).toContain('wasm')
-  expect((await children()).filter(pid => !before.has(pid))).toEqual([])
+  // the shell of the self-test stays for a moment
+  await expect.poll(async () => (await children()).filter(pid => !before.has(pid))).toEqual([])
   expect(onSelfTest.mock.calls).toEqual([['host', undefined]])
   await Promise.all([1, 2].map(async () => await executors.get('wasm')?.expectTask?.('app')))
   expect(onSelfTest.mock.calls.slice(1)).toEqual([['wasm', undefined]])

@@ -16,7 +16,7 @@ import { cpuMsOf } from '../hardware/usage.ts'
 import { processFileSync, reniceProcess, signalProcess } from '../processes.ts'
 import { killSandbox, withDescriptors } from '../sandbox/bubblewrap.ts'
 import { diesWithParent } from '../sandbox/isolation.ts'
-import { DEFINE_ENTER, enterArguments, type Exit, exitOf, type Launch, type Launched } from './launch.ts'
+import { DEFINE_ENTER, enterArguments, type ProgramExit, exitOf, type Launch, type Launched } from './launch.ts'
 
 const IDLE_MS = 2000
 const { O_NONBLOCK, O_RDONLY, O_RDWR, O_WRONLY } = constants
@@ -99,7 +99,7 @@ class LaunchShell {
   readonly #child: ChildProcess
   readonly #forks: boolean
   #onLine: (line: string) => void = () => undefined
-  #onExit: (exit: Exit) => void = () => undefined
+  #onExit: (exit: ProgramExit) => void = () => undefined
 
   /** @param forks false if the shell would outlive a killed node; it then becomes its only program */
   constructor(dir: string, { env, niceness }: Launch, forks: boolean) {
@@ -142,7 +142,7 @@ class LaunchShell {
     const fd = openSync(join(this.#dir, 'inside'), O_RDWR | O_NONBLOCK)
     const input = opened.adopt(new Socket({ fd, readable: false }), socket => socket.destroy())
     const written = new Promise(resolve => input.on('error', resolve).write(inside, resolve))
-    const exited = new Promise<Exit>(resolve => {
+    const exited = new Promise<ProgramExit>(resolve => {
       this.#onExit = resolve
       this.#onLine = line => {
         if (line === 'opened') void written.then(() => input.destroy())

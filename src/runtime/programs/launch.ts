@@ -25,7 +25,7 @@ export interface Launch extends ProgramCommand {
   readonly niceness: number
 }
 
-export interface Exit {
+export interface ProgramExit {
   readonly code: number | null
   readonly signal: NodeJS.Signals | null
 }
@@ -40,7 +40,7 @@ export interface Launched {
   /** bubblewrap's JSON status output */
   readonly status?: Readable
   /** rejects if it could not be started */
-  readonly exited: Promise<Exit>
+  readonly exited: Promise<ProgramExit>
   /**
    * Call once the program has exited.
    * @param isClean it has left no process behind, and was sent no signal
@@ -75,7 +75,7 @@ export function launchProcess(launch: Launch): Launched {
   return { pid: child.pid, earlierCpuMs: 0, stdout, stderr, exited: exitOf(child), release: () => undefined }
 }
 
-export async function exitOf(child: ChildProcess): Promise<Exit> {
+export async function exitOf(child: ChildProcess): Promise<ProgramExit> {
   return await new Promise((resolve, reject) => {
     child.on('error', reject)
     child.once('exit', (code, signal) => resolve({ code, signal }))

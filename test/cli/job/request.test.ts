@@ -24,6 +24,12 @@ const TEMPLATE = {
 
 const ACCEPTING = { post: async () => ({}) } as unknown as Nightshift
 
+/** Its coordinator has every file already. */
+function clientWithContent(post: (path: string, body: never) => Promise<object>): Nightshift {
+  const within = () => ({ post: async () => ({ missing: [] }) })
+  return { within, post } as unknown as Nightshift
+}
+
 it('omits URL passwords and signatures from the job name', async () => {
   const nameFor = async (input: string): Promise<unknown> =>
     (
@@ -63,7 +69,7 @@ describe('a job whose app has a template', () => {
       'template.json': { ...TEMPLATE, assembler: './join', params, config: { trust: 'private', retries: 2 } }
     })
     const post = async (_: string, body: { manifest?: { name: string } }) => ({ hash: body.manifest?.name })
-    const client = { hasContent: async () => true, post } as unknown as Nightshift
+    const client = clientWithContent(post)
     const typed = await prepareJob(TERMINAL, { app: dir, param: ['app.width=5', 'partitioner.size="8 MiB"'] })
     for (const job of [
       await uploadJob(TERMINAL, client, typed, new AbortController().signal),
@@ -100,7 +106,7 @@ describe('a job whose app has a template', () => {
   it('inherits the trust level unless overridden', async () => {
     const dir = await app()
     await writeFile(join(dir, 'template.json'), JSON.stringify({ ...TEMPLATE, config: { trust: 'private' } }))
-    const client = { hasContent: async () => true, post: async () => ({ hash: '' }) } as unknown as Nightshift
+    const client = clientWithContent(async () => ({ hash: '' }))
     const sent = async (trust?: 'open') =>
       (await uploadJob(TERMINAL, client, await prepareJob(TERMINAL, { app: dir, trust }), new AbortController().signal))
         .config
@@ -116,7 +122,7 @@ describe('a job whose app has a template', () => {
   it('inherits the isolation level', async () => {
     const [dir, config] = [await app(), { trust: 'private', isolation: 'namespaces' }]
     await writeFile(join(dir, 'template.json'), JSON.stringify({ ...TEMPLATE, config }))
-    const client = { hasContent: async () => true, post: async () => ({ hash: '' }) } as unknown as Nightshift
+    const client = clientWithContent(async () => ({ hash: '' }))
     const prepared = await prepareJob(TERMINAL, { app: dir })
     expect((await uploadJob(TERMINAL, client, prepared, new AbortController().signal)).config).toEqual(config)
   })
@@ -125,7 +131,7 @@ describe('a job whose app has a template', () => {
     const dir = await app()
     const [template, config] = [join(dir, 'template.json'), { budget: '2', maxPrice: '0.1', replicas: 3 }]
     await writeFile(template, JSON.stringify({ ...TEMPLATE, config }))
-    const client = { hasContent: async () => true, post: async () => ({ hash: '' }) } as unknown as Nightshift
+    const client = clientWithContent(async () => ({ hash: '' }))
     const sent = async (options: JobOptions) =>
       (
         await uploadJob(
@@ -151,7 +157,7 @@ describe('a job whose app has a template', () => {
     const dir = await app()
     const theirs = JSON.stringify({ ...TEMPLATE, config: { trust: 'open' } })
     for (const name of ['template.json', 'nightly']) await writeFile(join(dir, name), theirs)
-    const client = { hasContent: async () => true, post: async () => ({ hash: '' }) } as unknown as Nightshift
+    const client = clientWithContent(async () => ({ hash: '' }))
     expect((await requestOf(client, { templateId: 'nightly', app: dir })).config).toEqual({})
     const before = process.cwd()
     process.chdir(dir)

@@ -201,7 +201,9 @@ it('prevents newline injection into the job log', async () => {
 
 it('prevents job log injection through the line separators of npm and Python', async () => {
   await map([result(0, { 'a.gz': '' }), result(1, {})], '--joblog', 'log', '--grid', 'x=1\r\v\f\x1c\x85\u2028import os')
-  expect(await readFile('log', 'utf8')).toContain(`1${'\0'.repeat(6)}import os`)
+  const log = await readFile('log', 'utf8')
+  expect(log).toContain('\0import os')
+  for (const separator of '\r\v\f\x1c\x85\u2028') expect(log).not.toContain(separator)
 })
 
 /** Runs one command that names these paths and writes the text to each. */

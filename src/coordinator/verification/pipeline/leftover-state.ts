@@ -108,8 +108,8 @@ export function withdrawUnpaidWarmResults(turn: Turn, job: Job): readonly Chunk[
 }
 
 /**
- * Notes a rejected warm result. Its worker runs cold from now on, and so has the excuse of state only once. If a routine
- * cold check has overturned it, the results that were accepted on the same grounds may be wrong too.
+ * Notes a rejected warm result. Its worker runs cold from now on, and so has the excuse of state only once. If a
+ * routine cold check has overturned it, the results that were accepted on the same grounds may be wrong too.
  */
 export function noteDoubtedWarmResult(turn: Turn, { job, chunk, attempt }: AttemptContext): void {
   tallyOf(job, attempt.worker).runsCold = true

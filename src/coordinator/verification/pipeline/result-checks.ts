@@ -106,7 +106,9 @@ export function brokenCheckerError(job: Job): JobError | undefined {
     return undefined
   return {
     code: 'NS_E_CHUNK_FAILED',
-    message: `RESULT_CHECKER_FAILED: the app's checker gave no answer about ${checkerFailures} chunks in a row${lastCheckerFault(job)}`,
+    message:
+      `RESULT_CHECKER_FAILED: the app's checker gave no answer about ${checkerFailures} chunks in a row` +
+      lastCheckerFault(job),
     remedy:
       `"nightshift job logs ${record.id}" shows what it printed. Correct it, or its limits in "checker_config", ` +
       `then run only what is missing: nightshift job retry ${record.id} --app DIR`
