@@ -164,13 +164,15 @@ export function runCell(cell: Cell, seed: number): Outcome {
   }
   const earlierChecks = network.resultChecks.length
   submit(ID)
-  const banned = (name: string): boolean => {
+  const banned = (name: string, at = network.now): boolean => {
     const reputation = network.coordinator.reputations.get(name) ?? newWorkerReputation(name)
-    return isBanned(reputation, network.now, reputation.struckBy?.user)
+    return isBanned(reputation, at, reputation.struckBy?.user)
   }
   const gone = new Set<string>()
   while (isProgressing(ID)) {
     network.run(sliceMs)
+    // A long job outlasts a ban. Back beside its successor, an attacker would exceed the share of the cell.
+    for (const name of gone) if (banned(name) && !banned(name, network.now + sliceMs)) network.kill(name)
     for (const name of names) {
       if (gone.has(name) || restrictionsOf(network.coordinator, name, network.now).length === 0) continue
       gone.add(name)
