@@ -11,6 +11,7 @@ import type { WorkerBehaviour } from '../simulated-worker.ts'
 import type { Leftover } from '../warm-processes.ts'
 import { isPaid } from '../../../src/coordinator/attempt.ts'
 import { storedChunks } from '../lab/pool.ts'
+import { runCell } from './cell.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const HONEST = { taskMs: 300, slots: 1 }
@@ -145,6 +146,13 @@ it('runs chunks that are too long to be replayed cold, except on trusted workers
   const config = { estimate: 600, replicas: 1 }
   expect(run({ honest: 1, config, chunks: 3 }).coldRuns).toHaveLength(3)
   expect(run({ honest: 1, config, chunks: 3, trusted: ['w0'] }).coldRuns).toEqual([])
+})
+
+// With this seed, a coalition makes the job go cold while honest results wait.
+it('does not take rounding in withdrawn results for proof of state', () => {
+  const pool = { attack: 'blames state', share: 0.3, workers: 10, chunksEach: 20, proven: false } as const
+  const outcome = runCell({ ...pool, isShort: true, isNoisy: true, checksAll: true, isWarm: true }, 24)
+  expect(outcome).toMatchObject({ state: 'COMPLETED', wrong: 0, honestBanned: 0 })
 })
 
 it('does not take a non-deterministic app for one with state', () => {

@@ -22,7 +22,7 @@ import type { WarmPlan } from './cold-checks.ts'
 import { doubtPaidResults } from './paid-results.ts'
 import { undoDecision } from './unpaid-results.ts'
 import { payRightResult, payWarmClaims, recordWarmClaim } from '../../billing/warm-claims.ts'
-import { provedNondeterministic } from '../comparability.ts'
+import { comparesBytes, provedNondeterministic } from '../comparability.ts'
 import { mayStemFromState } from './repeat-runs.ts'
 
 const WITHDRAWN = reason('NOT_DETERMINISTIC', 'it came from a warm process, and the chunk needs a cold run')
@@ -125,8 +125,12 @@ export function judgeWithdrawnResults(turn: Turn, job: Job, chunk: Chunk, accept
     if (attempt.reason.text !== WITHDRAWN.text) continue
     const found = { job, chunk, attempt }
     if (attempt.result?.value === accepted) payRightResult(turn, found)
-    else if (attempt.worker !== state.self) noteBlamedState(turn, found)
-    else if (mayStemFromState(state, chunk, attempt)) goCold(turn, job, chunk, true)
+    else if (attempt.worker === state.self) {
+      if (mayStemFromState(state, chunk, attempt)) goCold(turn, job, chunk, true)
+    }
+    // Only its hash is left. Under a comparator that differs by mere rounding, which must not get forgers paid.
+    else if (comparesBytes(job)) noteBlamedState(turn, found)
+    else noteDoubtedWarmResult(turn, found)
   }
 }
 
