@@ -1,6 +1,7 @@
 export type { Address } from './sdk/client/connect.ts'
 export { connect } from './sdk/client/connect.ts'
-export { type ChunkOutcome, JobHandle as Job, ResultFile } from './sdk/client/job.ts'
+export { type ChunkOutcome, JobHandle as Job } from './sdk/client/job.ts'
+export { ResultFile } from './sdk/client/result-file.ts'
 export { OpenJob } from './sdk/client/open-job.ts'
 export { Nightshift } from './sdk/client/nightshift.ts'
 export type { RunRequest } from './sdk/jobs/run-request.ts'

@@ -1,3 +1,4 @@
+import { randomUUID } from 'node:crypto'
 import { constants, createWriteStream, type Stats } from 'node:fs'
 import { type FileHandle, link, lstat, open, rename, writeFile } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
@@ -55,7 +56,8 @@ export async function addFile(path: string, data: string | Uint8Array): Promise<
 async function saveStream(path: string, data: AsyncIterable<Uint8Array>, modeMask: number): Promise<void> {
   const existing = await lstat(path).catch(() => undefined)
   if (existing?.isFIFO() === true && existing.uid === process.getuid?.()) return await writeToFifo(path, data)
-  const part = `${path}.part`
+  // not named after the file, where it could be another one of the user's
+  const part = join(dirname(path), `.nightshift-${randomUUID()}.part`)
   try {
     await pipeline(data, (await openNew(part, replacementMode(existing) & modeMask)).createWriteStream())
     await syncPaths([part])

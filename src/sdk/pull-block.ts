@@ -1,7 +1,7 @@
-import { createHash } from 'node:crypto'
 import { mkdir, writeFile } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
 import type { ApiClient } from './client/api-client.ts'
+import { verifiedContent } from './client/verified-content.ts'
 import type { Nightshift } from './client/nightshift.ts'
 import { BUNDLE_LIMITS } from '../data/blocks/block-directory.ts'
 import { parseTag } from '../data/blocks/tags.ts'
@@ -82,7 +82,7 @@ async function writeBlock(
       const path = defuseGitPath(checkRelativePath(file.path))
       if (path !== file.path) frontend.warn(`app/${file.path} is saved as app/${path}, so that git does not load it`)
       const target = await new RootedDir(dir).prepare(join('app', path))
-      const data = counter.count(verifiedContent(client, file, signal))
+      const data = counter.count(contentOf(client, file, signal))
       await writeFile(target, data, { flag: 'wx' })
     }
   })
@@ -91,16 +91,7 @@ async function writeBlock(
     if (value !== undefined) await addFile(join(dir, name), `${JSON.stringify(value, undefined, 2)}\n`)
 }
 
-async function* verifiedContent(client: ApiClient, file: FileRef, signal?: AbortSignal): AsyncGenerator<Uint8Array> {
-  const hash = createHash('sha256')
-  let size = 0
-  for await (const part of file.size === 0 ? [] : await client.download(file, 0, signal)) {
-    size += part.length
-    hash.update(part)
-    yield part
-  }
-  if (size !== file.size || hash.digest('hex') !== file.sha256)
-    throw new NightshiftError('NS_E_BLOB_CORRUPT', `app/${file.path} does not match its hash`, {
-      remedy: 'pull it again; if that fails too, run "nightshift doctor" on the coordinator'
-    })
+async function* contentOf(client: ApiClient, file: FileRef, signal?: AbortSignal): AsyncGenerator<Uint8Array> {
+  const parts = file.size === 0 ? [] : await client.download(file, 0, signal)
+  yield* verifiedContent(parts, { ...file, path: `app/${file.path}` })
 }

@@ -1,14 +1,9 @@
-import { buffer } from 'node:stream/consumers'
-import { constants, open } from 'node:fs/promises'
-import { dirname, resolve } from 'node:path'
-import { pipeline } from 'node:stream/promises'
 import type { LogLine } from '../../coordinator/io/job-logs.ts'
 import { type ErrorCode, NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import type { AbortAfter, JobSettings, JobUpdate } from '../../model/job.ts'
 import type { JobView } from '../../model/job-view.ts'
-import { RootedDir } from '../../fs/rooted-dir.ts'
-import { isHidden, defuseGitPath } from '../../model/paths.ts'
+import { defuseGitPath } from '../../model/paths.ts'
 import {
   followJob,
   followLogs,
@@ -18,12 +13,10 @@ import {
   watchJob
 } from './follow.ts'
 import type { JobClient } from './jobs-api.ts'
-import { checkOwner, makeDirectory } from '../../fs/ownership.ts'
-import { symlinkRedirectError } from '../../fs/symlink-exposure.ts'
 import type { PartialResult } from '../../model/partial-result.ts'
 import type { JobConfig } from '../../model/job-settings.ts'
 import type { ResultEvent } from '../../model/open-job.ts'
-import { decodeText } from '../../util/decode-text.ts'
+import { ResultFile } from './result-file.ts'
 
 export type ChunkOutcome = ResultEvent<ResultFile>
 
@@ -131,56 +124,3 @@ export class JobHandle {
     return { connect: this.#nightshift.reconnect, signal }
   }
 }
-
-/** A file of a job's output. */
-export class ResultFile {
-  /** relative path, such as `part-1/words.txt`; `.git` and `HEAD` get the suffix `.off` so that git ignores them */
-  readonly name: string
-  readonly size: number
-  readonly sha256: string
-  readonly #nightshift: JobClient
-
-  constructor(nightshift: JobClient, { path, size, sha256 }: FileRef) {
-    this.#nightshift = nightshift
-    this.name = path
-    this.size = size
-    this.sha256 = sha256
-  }
-
-  /** Streams the content. */
-  async read(signal?: AbortSignal): Promise<AsyncIterable<Uint8Array>> {
-    return await this.#nightshift.download(this, 0, signal)
-  }
-
-  /** @throws NS_E_INPUT_UNREADABLE unless it is UTF-8, or UTF-16 with a byte order mark */
-  async text(): Promise<string> {
-    return decodeText(await buffer(await this.read()), this.name, 'NS_E_INPUT_UNREADABLE')
-  }
-
-  /**
-   * Saves the file, creating parent directories.
-   * @throws NS_E_PATH_UNSAFE if the target is a symlink, a symlink redirects the job-chosen part of the path, or
-   * another user pre-created a path component in a shared directory like /tmp
-   */
-  async save(named: string, signal?: AbortSignal): Promise<void> {
-    const path = resolve(named)
-    // In `save(`out/${file.name}`)` the program chose `out`, and the job the rest.
-    if (path.endsWith(`/${this.name}`)) {
-      const root = new RootedDir(path.slice(0, -this.name.length))
-      const located = root.confine(this.name)
-      if (isHidden(root.display(located)) && !isHidden(this.name)) throw symlinkRedirectError(named, located)
-    }
-    await makeDirectory(dirname(path))
-    checkOwner(path)
-    await using file = await open(path, OVERWRITE_FLAGS).catch((error: unknown) => {
-      if ((error as NodeJS.ErrnoException).code !== 'ELOOP') throw error
-      throw new NightshiftError('NS_E_PATH_UNSAFE', `${path} is a symlink`, { remedy: 'pass the path of its target' })
-    })
-    // Check again after opening: another user could have created the file in between (TOCTOU).
-    checkOwner(path)
-    await pipeline(await this.read(signal), file.createWriteStream())
-  }
-}
-
-/** O_NOFOLLOW, because an untrusted directory may contain symlinks and the job chooses the file names. */
-const OVERWRITE_FLAGS = constants.O_WRONLY | constants.O_CREAT | constants.O_TRUNC | constants.O_NOFOLLOW

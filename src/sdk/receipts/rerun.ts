@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { findCoordinator } from '../client/connect.ts'
+import { verifiedContent } from '../client/verified-content.ts'
 import { isHiddenInBlock } from '../client/upload-filter.ts'
 import { readBlock, sandboxFile } from '../../data/blocks/block-directory.ts'
 import { validateParams } from '../../data/blocks/params.ts'
@@ -236,9 +237,7 @@ async function appFiles(
   const client = await findCoordinator(data)
   const files = await Promise.all(
     app.files.map(async file => {
-      const content = await buffer(await client.download(file, 0))
-      if (hash('sha256', content) !== file.sha256)
-        throw new NightshiftError('NS_E_BLOB_CORRUPT', `${file.path} does not match its hash`)
+      const content = await buffer(verifiedContent(await client.download(file, 0), file))
       return { path: file.path, size: file.size, content }
     })
   )

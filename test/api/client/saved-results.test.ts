@@ -1,10 +1,13 @@
+import { hash } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { chmod, chown, mkdir, readdir, readFile, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { expect, it, onTestFinished, vi } from 'vitest'
+import { NightshiftError } from '../../../src/model/errors.ts'
 import { findCoordinator } from '../../../src/sdk/client/connect.ts'
 import { JobHandle } from '../../../src/sdk/client/job.ts'
+import { ResultFile } from '../../../src/sdk/client/result-file.ts'
 import type { Nightshift } from '../../../src/sdk/client/nightshift.ts'
 import { folder } from '../../support/folder.ts'
 import { localNetwork } from '../../support/network.ts'
@@ -13,7 +16,7 @@ import { localNetwork } from '../../support/network.ts'
 async function save(dir: string, ...paths: readonly string[]): Promise<void> {
   const job = new JobHandle(
     {
-      jobs: { outputs: async () => paths.map(path => ({ path, size: 6, sha256: '' })) },
+      jobs: { outputs: async () => paths.map(path => ({ path, size: 6, sha256: hash('sha256', 'theirs') })) },
       download: async () => Readable.from([Buffer.from('theirs')])
     } as unknown as Nightshift,
     'j-a'
@@ -35,6 +38,20 @@ it('overwrites an earlier result but does not write through a symlink', async ()
   await expect(save(join(dir, 'result'), 'a.txt', 'b.txt')).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
   expect(await readFile(join(dir, 'result/a.txt'), 'utf8')).toBe('theirs')
   expect(await readFile(join(dir, 'keys'), 'utf8')).toBe('my own keys')
+})
+
+it.each([
+  ['is damaged', 'NS_E_BLOB_CORRUPT', () => Readable.from([Buffer.from('thEirs')])],
+  ['is short', 'NS_E_BLOB_CORRUPT', () => Readable.from([Buffer.from('the')])],
+  ['is refused', 'NS_E_BLOB_MISSING', () => Promise.reject(new NightshiftError('NS_E_BLOB_MISSING', 'gone'))]
+])('fails and keeps the earlier file if a download %s', async (_, code, download) => {
+  const dir = await folder({ 'a.txt': 'earlier', 'a.txt.part': 'mine' })
+  const listed = { path: 'a.txt', size: 6, sha256: hash('sha256', 'theirs') }
+  const file = new ResultFile({ download } as unknown as Nightshift, listed)
+  await expect(file.text()).rejects.toMatchObject({ code })
+  await expect(file.save(join(dir, 'a.txt'))).rejects.toMatchObject({ code })
+  expect(await readFile(join(dir, 'a.txt'), 'utf8')).toBe('earlier')
+  expect((await readdir(dir)).sort()).toEqual(['a.txt', 'a.txt.part'])
 })
 
 it('rejects symlinks that leave the directory or point to a hidden path', async () => {

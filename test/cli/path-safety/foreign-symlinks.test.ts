@@ -1,7 +1,6 @@
-import { chmod, chown, lchown, readdir, stat, symlink } from 'node:fs/promises'
+import { chmod, chown, lchown, readdir, readFile, stat, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { errorMessage } from '../../../src/model/errors.ts'
 import { saveToUserPath } from '../../../src/fs/replace-file.ts'
 import { streamOf } from '../../support/bytes.ts'
 import { nightshift } from '../../support/command.ts'
@@ -32,11 +31,9 @@ describe.runIf(process.getuid?.() === 0)("another user's symlink in a sticky dir
     // symlinks.
     await symlink(mine, join(shared, 'out.part'))
     process.seteuid?.(65534)
-    const refusal = await saveToUserPath(join(shared, 'out'), async () => streamOf('result'))
-      .catch(errorMessage)
-      .finally(() => process.seteuid?.(0))
+    await saveToUserPath(join(shared, 'out'), async () => streamOf('result')).finally(() => process.seteuid?.(0))
     expect(await readdir(mine)).toEqual(['notes'])
-    expect(refusal).toContain('EPERM')
+    expect(await readFile(join(shared, 'out'), 'utf8')).toBe('result')
   })
 
   it('cannot redirect "config set"', async () => {
