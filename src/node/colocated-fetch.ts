@@ -1,8 +1,8 @@
-import { join } from 'node:path'
 import type { BlobRef, BlobSink } from '../model/services.ts'
 import type { Transport } from '../protocol/transport.ts'
 import type { OpenBlobStore } from '../storage/blob-store.ts'
 import type { ColocatedNode } from './own-cluster.ts'
+import { blobDirectory } from '../util/paths.ts'
 
 /**
  * Wraps `fetch` to hard-link blobs from colocated nodes, which skips copying, encryption and hashing. Either node may
@@ -15,7 +15,7 @@ export function withColocatedFetch(
   nodes: readonly ColocatedNode[]
 ): Transport['fetch'] {
   if (nodes.length === 0) return fetch
-  const blobDirs = new Map(nodes.map(({ peer, dataDir }) => [peer, join(dataDir, 'blobs')]))
+  const blobDirs = new Map(nodes.map(({ peer, dataDir }) => [peer, blobDirectory(dataDir)]))
   return async (peer, ref, into, signal) => {
     const blobDir = blobDirs.get(peer)
     if (blobDir === undefined || into !== blobs) await fetch(peer, ref, into, signal)

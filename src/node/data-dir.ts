@@ -12,6 +12,7 @@ import type { Logger } from '../util/logger.ts'
 import { migrateStore, requireKnownFormat } from './data-format.ts'
 import { checkStatePath } from '../fs/ownership.ts'
 import { quoted } from '../model/shell-word.ts'
+import { blobDirectory } from '../util/paths.ts'
 
 export function storeDirs(dataDir: string): { readonly dir: string; readonly mirrorDir: string } {
   return { dir: join(dataDir, 'state'), mirrorDir: join(dataDir, 'mirror') }
@@ -107,7 +108,7 @@ export async function openNodeBlobs(
   log: Logger,
   signal: AbortSignal
 ): ReturnType<typeof openBlobStore> {
-  return await openBlobStore(join(dataDir, 'blobs'), { log: message => log.warn({}, message), signal })
+  return await openBlobStore(blobDirectory(dataDir), { log: message => log.warn({}, message), signal })
 }
 
 /**

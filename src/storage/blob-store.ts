@@ -19,6 +19,8 @@ import type { ShortageOptions } from './database.ts'
 import { BLOB_KEY, SmallBlobs } from './small-blobs.ts'
 import { RootedDir } from '../fs/rooted-dir.ts'
 import { hashStream } from '../util/stream-hash.ts'
+import { WriteBehind } from '../fs/write-behind.ts'
+import { largeBlobPath } from '../util/paths.ts'
 
 /** Disk overhead of the records that reference a blob, which dominates with millions of tiny chunks. */
 const RECORD_BYTES = 1024
@@ -111,7 +113,7 @@ class DirectoryBlobStore implements DirectoryStore {
 
   async adopt(dir: string, { sha256, size }: BlobRef): Promise<boolean> {
     if (!BLOB_KEY.test(sha256) || size <= SMALL_BLOB_BYTES) return false
-    return await this.#large.adopt(pathOfLarge(join(dir, 'large'), sha256), sha256, size)
+    return await this.#large.adopt(largeBlobPath(dir, sha256), sha256, size)
   }
 
   async delete(sha256: string): Promise<void> {
@@ -222,8 +224,6 @@ const MAX_WRITE_PARTS = 1024
 
 const INCOMING = 'incoming'
 
-const pathOfLarge = (dir: string, key: string): string => join(dir, key.slice(0, 2), key)
-
 /** Immutable blobs stored as files `large/ab/abcd…`, created atomically. */
 class LargeBlobs {
   readonly #dir: () => string
@@ -242,7 +242,7 @@ class LargeBlobs {
   }
 
   path(key: string): string {
-    return pathOfLarge(this.#dir(), key)
+    return largeBlobPath(dirname(this.#dir()), key)
   }
 
   async size(key: string): Promise<number | undefined> {
@@ -297,6 +297,7 @@ class IncomingBlob {
   /** another program can fill the disk between two checks of the reserve */
   waitForSpace: PutOptions['waitForSpace']
   readonly #file: FileHandle
+  readonly #behind: WriteBehind
   readonly #path: string
   readonly #finalPath: (key: string) => string
   /** all blobs being written */
@@ -307,6 +308,7 @@ class IncomingBlob {
 
   constructor(file: FileHandle, path: string, finalPath: (key: string) => string, all: Set<IncomingBlob>) {
     this.#file = file
+    this.#behind = new WriteBehind(file.fd)
     this.#path = path
     this.#finalPath = finalPath
     this.#all = all.add(this)
@@ -340,6 +342,7 @@ class IncomingBlob {
         const writeRest = async () => await this.#file.write(rest, bytesWritten)
         while (bytesWritten < size) bytesWritten += (await whenSpace(writeRest, this.waitForSpace)).bytesWritten
       }
+      this.#behind.noteWritten(size)
     } catch (error) {
       throw writeError(error, dirname(this.#path))
     }
@@ -351,6 +354,7 @@ class IncomingBlob {
     this.#all.delete(this)
     await this.#flush()
     await this.#writing
+    await this.#behind.settle()
     await this.#file.datasync()
     await this.#file.close()
     const made = await mkdir(dirname(final), { recursive: true, mode: 0o700 })
@@ -361,6 +365,7 @@ class IncomingBlob {
   async discard(): Promise<void> {
     this.#all.delete(this)
     await this.#writing.catch(() => {})
+    await this.#behind.settle().catch(() => {})
     await this.#file.close().catch(() => {})
     await removeFile(this.#path)
   }

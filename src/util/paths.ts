@@ -39,6 +39,16 @@ export function dataDirectory(role: 'coordinator' | 'worker'): string {
   return join(machineRoot(), role)
 }
 
+/** A node's store of content. */
+export function blobDirectory(dataDir: string): string {
+  return join(dataDir, 'blobs')
+}
+
+/** The file of a blob that is too large for the store's database. */
+export function largeBlobPath(storeDir: string, sha256: string): string {
+  return join(storeDir, 'large', sha256.slice(0, 2), sha256)
+}
+
 /** Where the same user's commands place files for a coordinator to read instead of uploading them. */
 export function lentDirectory(dataDir: string): string {
   return join(dataDir, 'lent')

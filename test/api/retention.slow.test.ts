@@ -1,7 +1,10 @@
+import { randomBytes } from 'node:crypto'
+import { chmod, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { Job, Nightshift } from '../../src/index.ts'
 import { connect, findCoordinator } from '../../src/sdk/client/connect.ts'
+import { blobDirectory, largeBlobPath } from '../../src/util/paths.ts'
 import { nightshift } from '../support/command.ts'
 import { folder } from '../support/folder.ts'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
@@ -11,6 +14,9 @@ const SCRIPT = `import os
 text = open(os.environ["TASK_DIR"] + "/data.bin").read()
 assert "bad" not in text
 open(os.environ["TASK_RESULTS_DIR"] + "/" + text.strip(), "w").write(text)
+`
+const COPY = `import os, shutil
+shutil.copy(os.environ["TASK_DIR"] + "/data.bin", os.environ["TASK_RESULTS_DIR"])
 `
 
 let network: LocalNetwork
@@ -62,6 +68,23 @@ it.each(['links', 'archive', 'job get'])('counts a download through %s', async w
   if (way === 'archive') await (await fetch(listing.archive)).bytes()
   if (way === 'job get') await getWithCli(job)
   await expect.poll(async () => await expires(job)).toBe(true)
+})
+
+it('counts a large file that is read from the store, and refuses it once that is damaged', async () => {
+  const input = randomBytes(20 * 1024 ** 2)
+  const job = await owner.run({ app: await pushPython(network.api, 'app', COPY), input, config: { replicas: 1 } })
+  const [{ name, sha256 } = { name: '', sha256: '' }] = await job.results()
+  const [data, out] = [join(network.dir, 'coordinator'), await folder()]
+  expect(await expires(job)).toBe(false)
+  await nightshift('job', 'get', job.id, '--out', out, '--data', data)
+  expect(input.equals(await readFile(join(out, 'outputs', name)))).toBe(true)
+  await expect.poll(async () => await expires(job)).toBe(true)
+
+  const stored = largeBlobPath(blobDirectory(data), sha256)
+  await chmod(stored, 0o600)
+  await writeFile(stored, 'damaged', { flag: 'r+' })
+  const again = await nightshift('job', 'get', job.id, '--out', await folder(), '--data', data)
+  expect(again.stderr).toContain('NS_E_BLOB_CORRUPT')
 })
 
 it("does not count an administrator's download of a member's job", async () => {

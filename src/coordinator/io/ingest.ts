@@ -13,6 +13,9 @@ import { markUploadsUsed } from './content/user-content.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { sha256Of } from '../../fs/file-hash.ts'
 
+/** One chunk is read while the one before waits for the disk. */
+const COPY_CONCURRENCY = 2
+
 /**
  * Copies the scanned or listed chunks of a running job into the store. Each can be leased as soon as it is there.
  * @throws NS_E_INPUT_UNREADABLE when an input file has changed since the scan
@@ -22,15 +25,16 @@ export async function ingestJob(io: CoordinatorIo, job: Job, signal: AbortSignal
   await io.locks.withStep(jobId, io.blobs, async content => {
     content.waitForSpace = await io.waits.spaceWaiter(jobId, signal)
     if (isListed(job.record)) return await downloadListed(io, job, content, signal)
-    for (const { index, input } of job.chunks) {
+    await inParallel(job.chunks, COPY_CONCURRENCY, signal, async ({ index, input }, stop) => {
       const { origin } = input
-      if (origin === undefined || !awaitsIngest(input)) continue
-      const stored = await content.put(readOrigin(io.blobs, spec.source[origin.file] as FileRef, origin), { signal })
+      if (origin === undefined || !awaitsIngest(input)) return
+      const bytes = readOrigin(io.blobs, spec.source[origin.file] as FileRef, origin)
+      const stored = await content.put(bytes, { signal: stop })
       await io.blobs.sync()
-      signal.throwIfAborted()
+      stop.throwIfAborted()
       io.post({ kind: 'chunk-ingested', jobId, index, sha256: stored.sha256 })
       content.handOff([stored])
-    }
+    })
     await io.caughtUp()
     await hashJobSource(io, job, content, signal)
   })

@@ -2,6 +2,7 @@ import { join } from 'node:path'
 import { openBlobStore } from '../../storage/blob-store.ts'
 import { openLevel } from '../../storage/leveldb.ts'
 import { storedEntries } from '../../storage/stamps.ts'
+import { blobDirectory } from '../../util/paths.ts'
 
 /** LevelDB takes a truncated log for a crash and drops its tail in silence, so a backup states what it must hold. */
 export interface EntryCounts {
@@ -16,7 +17,7 @@ export interface EntryCounts {
 export async function countEntries(dataDir: string): Promise<EntryCounts> {
   const level = await openLevel(join(dataDir, 'state'))
   const records = await count(storedEntries(level)).finally(async () => await level.close())
-  const store = await openBlobStore(join(dataDir, 'blobs'))
+  const store = await openBlobStore(blobDirectory(dataDir))
   const blobs = await count(store.hashes()).finally(async () => await store.close())
   return { records, blobs }
 }

@@ -13,6 +13,7 @@ import { linkTree, measureTree } from './copy-tree.ts'
 import { LayerPieces } from '../../storage/pieces/layer-pieces.ts'
 import { PULLS_DIR } from '../../coordinator/io/assets/pull-asset.ts'
 import { TREE_STORES_DIR } from '../../storage/pieces/tree-store.ts'
+import { blobDirectory } from '../../util/paths.ts'
 
 const SNAPSHOTS_DIR = 'snapshots'
 /** A snapshot that its `backup` command has not removed after this long is abandoned. */
@@ -114,7 +115,7 @@ export class Snapshots {
   async #copyBlob(sha256: string, target: OpenBlobStore): Promise<void> {
     const size = await this.#blobs.size(sha256)
     if (size === undefined || (await target.has(sha256))) return
-    if (await target.adopt(join(this.#dataDir, 'blobs'), { sha256, size })) return
+    if (await target.adopt(blobDirectory(this.#dataDir), { sha256, size })) return
     await target.put(this.#blobs.open(sha256), { expect: sha256 })
   }
 

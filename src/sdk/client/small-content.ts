@@ -5,6 +5,7 @@ import { LIMITS } from '../../model/limits.ts'
 import { type BlobRef, SMALL_BLOB_BYTES } from '../../model/services.ts'
 import type { ApiClient } from './api-client.ts'
 import { streamOf } from '../../util/byte-queue.ts'
+import { downloadOrRead } from './local-content.ts'
 
 const ROUTE = '/v1/computing/content'
 
@@ -38,11 +39,11 @@ export class BatchedDownloads {
     this.#hashes.delete(sha256)
   }
 
-  /** As `ApiClient.download`. The caller checks the hash. */
+  /** As `downloadOrRead`. */
   async open(file: BlobRef, start: number, signal?: AbortSignal): Promise<AsyncIterable<Uint8Array>> {
     if (this.#hashes.has(file.sha256)) await this.#fetchBatch(signal)
     const data = Object.hasOwn(this.#batch, file.sha256) ? this.#batch[file.sha256] : undefined
-    if (typeof data !== 'string') return await this.#client.download(file, start, signal)
+    if (typeof data !== 'string') return await downloadOrRead(this.#client, file, start, signal)
     const content = Buffer.from(data, 'base64')
     if (content.length > file.size)
       throw new NightshiftError('NS_E_BLOB_CORRUPT', 'a file is longer than was announced')
