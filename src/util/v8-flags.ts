@@ -25,6 +25,8 @@ const SMALL_HEAP_BYTES = 128 * 1024 ** 2
  * costs a fifth of the throughput.
  */
 export function tuneHeapGrowth(): void {
+  // otherwise the buffers of a transfer have a limit of their own, and reach it more often
+  setFlagsFromString('--external-memory-accounted-in-global-limit')
   const adjust = (): void => {
     const used = getHeapStatistics().used_heap_size
     const percent = Math.round((100 * Math.min(BUFFER_ROOM_BYTES, SMALL_HEAP_BYTES - used)) / used)
