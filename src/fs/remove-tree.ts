@@ -1,5 +1,5 @@
 import type { ExecFileException } from 'node:child_process'
-import { type Dirent, existsSync, lstatSync, opendirSync, rmdirSync, unlinkSync } from 'node:fs'
+import { type Dirent, existsSync, lstatSync, opendirSync, unlinkSync } from 'node:fs'
 import { opendir, rm, rmdir, unlink } from 'node:fs/promises'
 import { basename, dirname, isAbsolute, join } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
@@ -50,7 +50,7 @@ async function removeChanging(dir: string): Promise<boolean> {
 const MAX_SYNC_BYTES = 1024 ** 2
 
 /**
- * Mostly synchronous, since no process can block these calls.
+ * Partly synchronous, since no process can block these calls.
  * @returns false, removing nothing, if there are too many entries
  */
 async function removeSettled(root: string): Promise<boolean> {
@@ -69,7 +69,8 @@ async function removeSettled(root: string): Promise<boolean> {
     if (lstatSync(file).size > MAX_SYNC_BYTES) await unlink(file)
     else unlinkSync(file)
   }
-  for (const dir of dirs.reverse()) rmdirSync(dir)
+  // unlike the calls above, this one often waits for the disk
+  for (const dir of dirs.reverse()) await rmdir(dir)
   return true
 }
 

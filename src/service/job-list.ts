@@ -56,12 +56,16 @@ export class JobList {
    * @throws NS_E_JOB_UNKNOWN, also for another user's job
    */
   get(user: User, id: string): OrderedJob {
+    return this.#withJob(this.#visibleOrder(user, id))
+  }
+
+  #visibleOrder(user: User, id: string): Order {
     if (!this.#orders.has(id)) this.#reconcile()
     const full = this.#orders.has(id) ? id : this.#resolvePrefix(user, id)
     const order = this.#orders.get(full)
     if (order === undefined || !this.#exists(order) || !maySee(user, order))
       throw new NightshiftError('NS_E_JOB_UNKNOWN', `there is no job ${id}`)
-    return this.#withJob(order)
+    return order
   }
 
   /** Where the job with exactly this id is kept. An unknown id counts as that of a partitioned job. */
@@ -90,9 +94,10 @@ export class JobList {
 
   /** @throws NS_E_JOB_STATE for a draft or a command job */
   partitioned(user: User, id: string): Order {
-    const { order, job } = this.get(user, id)
-    if (job !== undefined && job.isCommandJob !== true) return order
-    const [what, remedy] = job ? ['a command job', 'control it where it runs'] : ['a draft', 'run it first']
+    const order = this.#visibleOrder(user, id)
+    const isStarted = this.hasStarted(order.id)
+    if (isStarted && this.sourceOf(order.id) === this.#jobs) return order
+    const [what, remedy] = isStarted ? ['a command job', 'control it where it runs'] : ['a draft', 'run it first']
     throw new NightshiftError('NS_E_JOB_STATE', `job ${order.id} is ${what}`, { remedy })
   }
 

@@ -98,6 +98,7 @@ class LaunchShell {
   readonly #dir: string
   readonly #child: ChildProcess
   readonly #forks: boolean
+  #written: Pick<Launch, 'filter'> | undefined
   #onLine: (line: string) => void = () => undefined
   #onExit: (exit: ProgramExit) => void = () => undefined
 
@@ -135,7 +136,10 @@ class LaunchShell {
     const { pid = 0, stdin } = this.#child
     const words = enterArguments(launch)
     if (words.some(word => word.includes('\0'))) throw new Error('an argument has a null byte')
-    writeFileSync(join(this.#dir, 'filter'), launch.filter ?? '')
+    // ext4 flushes a file that is written anew
+    if (this.#written?.filter !== launch.filter || this.#written === undefined)
+      writeFileSync(join(this.#dir, 'filter'), launch.filter ?? '')
+    this.#written = { filter: launch.filter }
     using opened = new DisposableStack()
     const [stdout, stderr, status] = OUTPUTS.map(name => this.#openOutput(name, opened))
     // the data would be lost if this closed before the shell has opened the other end
