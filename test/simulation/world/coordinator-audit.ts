@@ -1,4 +1,4 @@
-import { type Attempt, countedValue } from '../../../src/coordinator/attempt.ts'
+import { type Attempt, attemptsIn, countedValue, isPaid } from '../../../src/coordinator/attempt.ts'
 import { attemptsWanted } from '../../../src/coordinator/scheduling/eligibility.ts'
 import { type Chunk, compactChunk, type Job, type JobRecord } from '../../../src/coordinator/job-state.ts'
 import type { CoordinatorState } from '../../../src/coordinator/state.ts'
@@ -17,6 +17,7 @@ import { isRight } from './truth.ts'
 import { must } from './violation.ts'
 import { auditIndexes } from './index-audit.ts'
 import { auditSteering } from './steering-audit.ts'
+import { WarmPayAudit } from './warm-pay-audit.ts'
 
 /** Turns between comparisons of memory and disk. */
 const DISK_CHECK_INTERVAL = 8
@@ -25,6 +26,7 @@ const DISK_CHECK_INTERVAL = 8
 export class CoordinatorAudit {
   readonly #node: SimulatedCoordinator
   readonly #ledger: LedgerAudit
+  readonly #warmPay = new WarmPayAudit()
   #turns = 0
   #incarnation = 0
   /** Units granted to each worker. */
@@ -48,6 +50,7 @@ export class CoordinatorAudit {
       () => `${this.#node.name} starts as ${state.incarnation} after ${this.#incarnation}`
     )
     this.#incarnation = state.incarnation
+    this.#warmPay.onRestart()
     for (const { record, accepted } of this.#node.submissions.values()) {
       must(
         !accepted || state.jobs.has(record.id),
@@ -231,19 +234,27 @@ export class CoordinatorAudit {
       this.#entitle(attempt.holdId, attempt.worker, attempt.price)
   }
 
+  /** An own worker's result that was set aside counts as its work, but has no transfer of its own. */
+  #entitleWithdrawn(jobId: string, chunk: Chunk): void {
+    for (const { own, epoch, worker, price } of attemptsIn(chunk, 'REVOKED').filter(isPaid))
+      if (own === true) this.#entitle(`${jobId}/${chunk.index}/${epoch}`, worker, price)
+  }
+
   #entitle(holdId: string, worker: string, price: bigint): void {
     if (this.#granted.has(holdId)) return
     this.#granted.add(holdId)
     this.entitled.set(worker, (this.entitled.get(worker) ?? 0n) + price)
   }
 
-  /** Checks that a written batch moves funds only once, and only for the decided value. */
+  /** Checks that a written batch moves funds only once, and only for the decided value or as `WarmPayAudit` allows. */
   onApplied(writes: readonly Write[]): void {
     const chunks = new Map<string, Chunk>()
     for (const { key, value } of writes) {
       if (!key.startsWith('chunk/') || value === undefined) continue
       const chunk = CHUNKS.decode(value)
       chunks.set(`${key.split('/')[1]}/${chunk.index}`, chunk)
+      this.#warmPay.onChunk(key.split('/')[1] ?? '', chunk)
+      this.#entitleWithdrawn(key.split('/')[1] ?? '', chunk)
       if (chunk.state === 'DECIDED') this.#decided(key.split('/')[1] ?? '', chunk)
       if (chunk.value !== undefined) this.#noteValue(key.split('/')[1] ?? '', chunk)
     }
@@ -277,14 +288,24 @@ export class CoordinatorAudit {
       if (kind !== 'post' || ref.note === 'own machine') continue
       const chunk = chunks.get(`${ref.job ?? ''}/${ref.chunk ?? -1}`)
       const attempt = chunk?.attempts.find(one => one.epoch === ref.epoch)
+      const isDecided =
+        chunk?.state === 'DECIDED' && attempt?.state === 'SETTLED' && countedValue(attempt) === chunk.value
+      const app = this.#node.submissions.get(ref.job ?? '')?.app
+      const record = this.#node.state?.jobs.get(ref.job ?? '')?.record
+      const setAside =
+        !isDecided && record !== undefined && app?.isWarm === true
+          ? this.#warmPay.onPaid(record, ref.chunk ?? -1, ref.epoch ?? -1, app)
+          : undefined
       must(
-        chunk?.state === 'DECIDED' && attempt?.state === 'SETTLED' && countedValue(attempt) === chunk.value,
+        isDecided || setAside !== undefined,
         'I5 only the decided value is paid',
         () =>
           `${ref.job ?? ''}/${ref.chunk ?? -1}/${ref.epoch ?? -1} is paid as ` +
           `${attempt?.state ?? 'nothing'} of a chunk that is ${chunk?.state ?? 'unknown'}`
       )
-      const worker = attempt?.worker ?? ''
+      if (setAside !== undefined && record?.leftoverState?.isProved === true)
+        this.#node.world.stats.count('result paid for proved state')
+      const worker = (setAside ?? attempt)?.worker ?? ''
       const copied =
         this.#node.world.behaviourOf(worker)?.name === 'copier' &&
         !this.wrong.has(`${ref.job ?? ''}/${ref.chunk ?? -1}`)

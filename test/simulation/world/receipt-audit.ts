@@ -27,7 +27,8 @@ export async function auditReceipts({ name, state, disk, archive, world }: Simul
   const posted = new Map<string, bigint>()
   for await (const text of journalLines(disk, archive)) {
     for (const { kind, ref, amount, credit } of (JSON.parse(text) as Partial<Entry>).transfers ?? []) {
-      if (kind !== 'post' || ref.job === undefined) continue
+      // a claim may be paid after the receipt was signed, so none is listed
+      if (kind !== 'post' || ref.job === undefined || ref.note === 'back pay') continue
       const key = `${ref.job} ${credit}`
       posted.set(key, (posted.get(key) ?? 0n) + BigInt(amount))
     }
