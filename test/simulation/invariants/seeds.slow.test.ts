@@ -24,6 +24,16 @@ describe('randomized networks under faults and attacks', () => {
       expect([...(await runSeed(seed)).stats.counts.keys()].filter(what => /^strike .* honest$/.test(what))).toEqual([])
   })
 
+  it('pays right warm results that were set aside, and forged ones only within their allowance', async () => {
+    for (const seed of [61, 117]) expect((await runSeed(seed)).violation).toBeUndefined()
+  })
+
+  it("does not take a forger's cold result for evidence of leftover state", async () => {
+    const { violation, stats } = await runSeed(173)
+    expect(violation).toBeUndefined()
+    expect(stats.counts.has('result paid for proved state')).toBe(false)
+  })
+
   it('replays a seed to the same trace regardless of earlier runs or process', async () => {
     const once = await runSeed(7)
     await runSeed(8)

@@ -113,7 +113,11 @@ export function breakDeadlock(state: CoordinatorState, job: Job, chunk: Chunk, f
 }
 
 function goCold(state: CoordinatorState, job: Job, chunk: Chunk): WarmPlan {
-  const wrong = revealedAttempts(chunk).length - largestAgreement(chunk)
+  const results = revealedAttempts(chunk)
+  const coldValues = new Set(results.filter(run => !isWarmRun(run)).map(countedValue))
+  // a cold run that differs says nothing about state
+  const unexplained = results.filter(run => !coldValues.has(countedValue(run))).length
+  const wrong = Math.min(unexplained, results.length - largestAgreement(chunk))
   return { kind: 'go-cold', isProved: exceedsCoalition(state, job, chunk, wrong) }
 }
 
