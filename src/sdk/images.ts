@@ -3,7 +3,7 @@ import { dirname, resolve } from 'node:path'
 import type { ApiClient } from './client/api-client.ts'
 import type { ImageView } from '../api/routes/images.ts'
 import { readBlock } from '../data/blocks/block-directory.ts'
-import { type BuiltImage, ImageBuilder } from '../runtime/images/recipes/image-builder.ts'
+import type { BuiltImage } from '../runtime/images/recipes/image-builder.ts'
 import { LOCAL_IMAGE_PREFIX, type Recipe, readRecipe } from '../runtime/images/recipes/recipe.ts'
 import { formatReference, parseReference } from '../runtime/images/references.ts'
 import { NightshiftError } from '../model/errors.ts'
@@ -37,6 +37,8 @@ export function imageTools(frontend: Frontend) {
   async function makeImage(name: string, recipe: Recipe, signal: AbortSignal): Promise<BuiltImage> {
     // Even the cache lookup walks a model directory, and an untrusted one may be unbounded.
     if (recipe.models.some(({ folder }) => folder !== undefined)) await approveBuild(frontend, recipe.dir, 'image')
+    // its HTTP client is a megabyte of code, which most jobs need not load
+    const { ImageBuilder } = await import('../runtime/images/recipes/image-builder.ts')
     const steps = frontend.steps()
     const builder = new ImageBuilder({ cacheDir: cacheDirectory(), signal, report: steps.report })
     try {

@@ -5,7 +5,6 @@ import { listDirectoryFiles } from '../../fs/list-files.ts'
 import { moveFile } from '../../fs/replace-file.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 import { LIMITS } from '../../model/limits.ts'
-import { createPythonWasmExecutor } from '../../runtime/python/python-executor.ts'
 import { BYTECODE_FILE, PYTHON_PACKAGES_DIR } from '../../runtime/runner/python-harness.ts'
 import { inMemory } from '../../runtime/self-test.ts'
 import { cacheDirectory } from '../../util/paths.ts'
@@ -48,6 +47,8 @@ export async function compilePackages(packagesDir: string): Promise<string | und
     .map(({ path, size, hostPath }) => ({ path: `${PYTHON_PACKAGES_DIR}/${path}`, size, content: { hostPath } }))
   if (sources.length === 0) return undefined
   const part = join(packagesDir, `${BYTECODE_FILE}.part`)
+  // every command that reads an app would load the sandbox otherwise
+  const { createPythonWasmExecutor } = await import('../../runtime/python/python-executor.ts')
   const executor = await createPythonWasmExecutor({ cacheDir: cacheDirectory(), slots: 1, ready: 0 })
   try {
     const outcome = await executor.run(
