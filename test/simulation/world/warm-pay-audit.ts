@@ -15,6 +15,8 @@ export class WarmPayAudit {
   readonly #revealed = new Map<string, Attempt>()
   /** the keys of those attempts, by job and host */
   readonly #accepted = new Map<string, Set<string>>()
+  /** by `jobId/chunk`; a coalition may have decided it */
+  readonly #values = new Map<string, string>()
   readonly #wrongPaid = new Map<string, number>()
 
   /** A coordinator keeps its count in memory. */
@@ -22,7 +24,8 @@ export class WarmPayAudit {
     this.#wrongPaid.clear()
   }
 
-  onChunk(jobId: string, { index, attempts }: Chunk): void {
+  onChunk(jobId: string, { index, attempts, value }: Chunk): void {
+    if (value !== undefined) this.#values.set(`${jobId}/${index}`, value)
     for (const attempt of attempts) {
       const key = `${jobId}/${index}/${attempt.epoch}`
       if (attempt.result !== undefined) this.#revealed.set(key, attempt)
@@ -38,7 +41,9 @@ export class WarmPayAudit {
     must(attempt !== undefined, 'only a revealed result is paid', () => key)
     const host = `${jobId} ${hostOf(attempt)}`
     const accepted = this.#accepted.get(host) ?? new Set()
-    if (isRight(jobId, chunk, app, attempt.result?.value) || accepted.has(key)) return attempt
+    const value = attempt.result?.value
+    const isAccepted = accepted.has(key) || value === this.#values.get(`${jobId}/${chunk}`)
+    if (isAccepted || isRight(jobId, chunk, app, value)) return attempt
     if (leftoverState?.isProved === true) {
       // a simulated network may have more attackers than the rules tolerate
       must(this.#forgers(jobId, app).size > 1, 'one host cannot prove that an app keeps state', () => key)
