@@ -2,7 +2,7 @@ import { type Attempt, hostOf } from '../../../src/coordinator/attempt.ts'
 import type { Chunk, JobRecord } from '../../../src/coordinator/job-state.ts'
 import { isWarmRun } from '../../../src/coordinator/verification/warm-runs.ts'
 import { type AppShape, isRight } from './truth.ts'
-import { must } from './violation.ts'
+import { must, Violation } from './violation.ts'
 
 const ACCEPTED_PER_WRONG_RESULT = 4
 
@@ -38,7 +38,7 @@ export class WarmPayAudit {
   onPaid({ id: jobId, leftoverState }: JobRecord, chunk: number, epoch: number, app: AppShape): Attempt {
     const key = `${jobId}/${chunk}/${epoch}`
     const attempt = this.#revealed.get(key)
-    must(attempt !== undefined, 'only a revealed result is paid', () => key)
+    if (attempt === undefined) throw new Violation('only a revealed result is paid', key)
     const host = `${jobId} ${hostOf(attempt)}`
     const accepted = this.#accepted.get(host) ?? new Set()
     const value = attempt.result?.value
