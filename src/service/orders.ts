@@ -39,7 +39,6 @@ import { reusedJobId, withReusedJob } from './reuse.ts'
 import { COMPARISON_SETTINGS } from '../model/job-comparison.ts'
 import type { AbortAfter } from '../model/job.ts'
 import type { BlockKind } from '../model/block.ts'
-import { UNKNOWN_HASH } from '../model/pending-hash.ts'
 
 /** Stands for a block or an input that the client has yet to upload. */
 const UNSENT = 'unsent'
@@ -141,9 +140,7 @@ export class Orders {
     { unsent, id, startsNow }: { readonly unsent: UnsentBlocks; readonly id: string; readonly startsNow: boolean }
   ): Promise<void> {
     const names = Object.fromEntries(Object.keys(unsent).map(kind => [kind, UNSENT]))
-    // without an input, a request would repeat that of the job that it reuses
-    const files = [{ path: UNSENT, sha256: UNKNOWN_HASH, size: 0 }]
-    const filled = await this.#orderOf(user, { ...wanted, ...names, files }, newJobId(this.#context.random))
+    const filled = await this.#orderOf(user, { ...wanted, ...names }, newJobId(this.#context.random))
     const order = this.#toStored({ ...filled, files: [] })
     const request = await this.#requestOf(order, unsent)
     await this.#checkPlaces(order, request)

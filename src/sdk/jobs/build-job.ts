@@ -8,6 +8,7 @@ import type { BlockKind } from '../../model/block.ts'
 import { holdsImage, imageTools, recipeOf } from '../images.ts'
 import { sendableBlock, type SendOptions, uploadInput } from './sending.ts'
 import type { JobView } from '../../model/job-view.ts'
+import { UNKNOWN_HASH } from '../../model/pending-hash.ts'
 import { withTreeDetails } from '../../data/engines/tree-details.ts'
 import { openSource } from '../../data/sources/input-files.ts'
 import { draftAssets, pushSources, withSharingApproval } from '../assets/push-asset.ts'
@@ -54,7 +55,9 @@ export async function buildJob(client: ApiClient, job: LocalJob, options: BuildO
   }
   const sources = request.assets
   if (options.intent !== undefined) {
-    const draft = { ...request, ...options.intent, assets: sources && (await draftAssets(sources, options)) }
+    // without an input, a request would repeat that of the job that it reuses
+    const files = input === undefined ? request.files : [{ path: 'unsent', sha256: UNKNOWN_HASH, size: 0 }]
+    const draft = { ...request, ...options.intent, files, assets: sources && (await draftAssets(sources, options)) }
     const check = async (shareAssets?: boolean): Promise<void> =>
       await new Jobs(client).check({ ...draft, shareAssets }, dirs)
     request.shareAssets = (await withSharingApproval(options.frontend, request.shareAssets, check)).shareAssets
