@@ -221,8 +221,9 @@ describe.runIf(canRun('minio'))('a job from bucket to bucket, on an own worker',
   it.each([50, 42])('runs on the coordinator alone with %i MiB for objects of 10', async spareMiB => {
     await rig.fill('tight', 6, 10 * MIB)
     await rig.shrinkDisk(spareMiB)
-    const id = await rig.submit('tight', 'tight-out', 'proxy', '--direct', '--trust', 'local')
+    const out = `tight-out-${spareMiB}`
+    const id = await rig.submit('tight', out, 'proxy', '--direct', '--trust', 'local')
     expect((await completed(id)).executions).toBe(6)
-    expect(await rig.objects('tight-out')).toEqual(await rig.expected('tight'))
+    expect(await rig.objects(out)).toEqual(await rig.expected('tight'))
   })
 })
