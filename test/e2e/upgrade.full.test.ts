@@ -29,7 +29,8 @@ it('nodes keep running jobs after their installation is deleted', async () => {
   const main = join(installed, 'dist/cli/main.js')
   const common = ['--listen', '/ip4/127.0.0.1/tcp/0', '--profile', 'local', '--no-containers']
   const cacheOf = (node: string) => ({ NIGHTSHIFT_CACHE: join(folder, `cache-${node}`) })
-  const coordinator = await launch([], 'coordinator', join(folder, 'c'), common, cacheOf('c'), main)
+  const admitting = [...common, '--admit', 'anyone']
+  const coordinator = await launch([], 'coordinator', join(folder, 'c'), admitting, cacheOf('c'), main)
   nodes.push(coordinator)
   const dial = coordinator.addresses.flatMap(address => ['--peer', address])
   nodes.push(await launch([], 'worker', join(folder, 'w'), [...common, ...dial, '--slots', '1'], cacheOf('w'), main))

@@ -30,7 +30,8 @@ it.skipIf((await whyNoNetworks()) !== undefined)(
     await machines.joinDesktop('taskset -c 0')
     await inProject(`for name in ${NAMES.join(' ')}; do seq 3 >$name; done; cat >edit.sh <<'EOF'\n${SCRIPT}\nEOF`)
 
-    await inProject(`export GATES=${machines.path('..')}
+    // the gates are outside the project
+    await inProject(`export GATES=${machines.path('..')} NIGHTSHIFT_SHARE=all
       line="nightshift map --detach --overwrite --joblog ../log '*.txt' -- 'sh edit.sh {}; echo {} >>all' >../id; sleep 300"
       script -qc "$line" /dev/null >/dev/null 2>&1 < <(sleep 300 2>/dev/null) &
       for _ in $(seq 1200); do [ ! -s ../id ] || break; sleep 0.1; done; kill -KILL $!`)

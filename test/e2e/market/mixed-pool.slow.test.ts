@@ -45,7 +45,8 @@ describe.runIf(hasNetworks && process.arch === 'x64')(
     it('stalls the app if it demands equal bytes, with commands that get it through', async () => {
       const { id } = JSON.parse(
         await machines.output(`seq 3 >seeds.txt
-        jq 'del(.determinism, .compare)' given/ensemble/manifest.json >ensemble/manifest.json
+        jq 'del(.determinism, .compare)' ensemble/manifest.json >manifest.json
+        mv manifest.json ensemble
         sed -i '/\\.log/d' ensemble/app/main.py
         NIGHTSHIFT_TRUSTED_FOLDERS=$PWD/ensemble nightshift job run --detach --app ./ensemble ${SEEDS} --output json`)
       ) as JobView
