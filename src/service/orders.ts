@@ -40,7 +40,7 @@ import { COMPARISON_SETTINGS } from '../model/job-comparison.ts'
 import type { AbortAfter } from '../model/job.ts'
 import type { BlockKind } from '../model/block.ts'
 
-/** Stands for a block or an input that the client has yet to upload. */
+/** Stands for a block that the client has yet to upload. */
 const UNSENT = 'unsent'
 
 interface OrderContext {
