@@ -1,7 +1,7 @@
 import { mkdir, writeFile } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
 import type { ApiClient } from './client/api-client.ts'
-import { verifiedContent } from './client/verified-content.ts'
+import { verifiedContent } from '../util/verified-content.ts'
 import type { Nightshift } from './client/nightshift.ts'
 import { BUNDLE_LIMITS } from '../data/blocks/block-directory.ts'
 import { parseTag } from '../data/blocks/tags.ts'

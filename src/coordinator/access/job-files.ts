@@ -5,6 +5,7 @@ import type { FileRef, ResultFileRef } from '../../model/files.ts'
 import { defuseGitPath } from '../../model/paths.ts'
 import type { BlobRef } from '../../model/services.ts'
 import type { CoordinatorIo } from '../io/coordinator-io.ts'
+import { readIntact } from '../io/job-storage.ts'
 import type { PartialResult } from '../../model/partial-result.ts'
 import { partialResult } from '../io/partial-result.ts'
 import type { Job } from '../job-state.ts'
@@ -50,14 +51,14 @@ export function storedFiles(io: CoordinatorIo, jobs: StoredJobs): JobFiles {
     open: async (id, path, sha256) => {
       const job = io.state.jobs.get(id)
       const size = job && (await io.blobs.size(sha256))
-      if (size !== undefined) return { size, read: () => io.blobs.open(sha256) }
+      if (size !== undefined) return { size, read: () => readIntact(io.blobs, sha256) }
       const found = job && (await io.storage.of(job).findOutside('result', sha256))
       if (found !== undefined) return found
       throw new NightshiftError('NS_E_BLOB_MISSING', `job ${id} has no output ${path} any more`)
     },
     receipt: async id => {
       const { sha256, size } = await jobs.receipt(id)
-      return { size, read: () => io.blobs.open(sha256) }
+      return { size, read: () => readIntact(io.blobs, sha256) }
     }
   }
 }

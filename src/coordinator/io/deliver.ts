@@ -12,6 +12,7 @@ import { readOutputs } from './content/output-list.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { Destination } from './destination.ts'
 import { acquireUploadPermit, acquireUserPermit, LARGE_UPLOAD_BYTES, LONG_OUTPUT_LIST_FILES } from './user-permits.ts'
+import { readIntact } from './job-storage.ts'
 
 /** Concurrent transfers; small files are latency-bound. */
 const TRANSFER_CONCURRENCY = 8
@@ -35,7 +36,7 @@ async function deliver(io: CoordinatorIo, job: Job, destination: DataLocation, s
   const upload = async ({ path, size, sha256 }: FileRef, stop: AbortSignal): Promise<void> => {
     const write = async (): Promise<void> => {
       const release = await acquireUploadPermit(io, user, size, stop)
-      await store.write(path, step.count(io.blobs.open(sha256)), size, stop, sha256).finally(release)
+      await store.write(path, step.count(readIntact(io.blobs, sha256)), size, stop, sha256).finally(release)
     }
     await withRemoteRetries(async () => await (size > LARGE_UPLOAD_BYTES ? oneLarge(write) : write()), {
       code: 'NS_E_OUTPUT_UNWRITABLE',

@@ -10,7 +10,7 @@ import type { FileRef } from '../../model/files.ts'
 import { isHidden } from '../../model/paths.ts'
 import { decodeText } from '../../util/decode-text.ts'
 import type { JobClient } from './jobs-api.ts'
-import { verifiedContent } from './verified-content.ts'
+import { verifiedContent } from '../../util/verified-content.ts'
 
 /** A file of a job's output. Its content is checked against `sha256`. */
 export class ResultFile {

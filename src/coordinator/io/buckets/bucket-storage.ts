@@ -9,7 +9,7 @@ import { ignoreMissing } from '../../../util/fallible.ts'
 import { inParallel } from '../../../util/in-parallel.ts'
 import type { Job } from '../../job-state.ts'
 import { isTrusted } from '../../verification/trust.ts'
-import type { AcceptedResult, JobFile, JobStorage } from '../job-storage.ts'
+import { type AcceptedResult, type JobFile, type JobStorage, readIntact } from '../job-storage.ts'
 import type { StorageIo } from '../storage-io.ts'
 import { DirectInput } from './direct-input.ts'
 import { BucketListing } from './listing.ts'
@@ -58,7 +58,7 @@ export class BucketStorage implements JobStorage {
       return
     }
     const object = (await blobs.has(sha256)) ? undefined : await this.staging.find(sha256)
-    yield* object === undefined ? blobs.open(sha256) : this.staging.read(object, sha256, signal)
+    yield* object === undefined ? readIntact(blobs, sha256) : this.staging.read(object, sha256, signal)
   }
 
   async outsideSize(sha256: string): Promise<number | undefined> {
