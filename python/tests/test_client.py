@@ -2,6 +2,8 @@ import dataclasses
 import hashlib
 import json
 import re
+import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
@@ -46,6 +48,21 @@ def test_runs_a_directory_with_its_template_and_verifies_results(app: Path, tmp_
     saved.symlink_to(words)
     with pytest.raises(NightshiftError, match="NS_E_PATH_UNSAFE"):
         job.download(tmp_path / "out")
+
+
+def test_removes_what_a_killed_save_has_left(app: Path, tmp_path: Path) -> None:
+    [result] = nightshift.connect().run(app, input=b"a\n").results()
+    killed = """import os, sys, nightshift
+def chunks(self):
+    yield b"half"
+    os.kill(os.getpid(), 9)
+nightshift.ResultFile._chunks = chunks
+nightshift.ResultFile("a", 8, "", None).save(sys.argv[1])"""
+    out = tmp_path / "out"
+    subprocess.run([sys.executable, "-c", killed, out / "a"], check=False)
+    assert len(list(out.iterdir())) == 1
+    saved = result.save(out / "b")
+    assert list(out.iterdir()) == [saved]
 
 
 def test_steers_a_job_and_reuses_its_results(app: Path, remote: nightshift.Client) -> None:

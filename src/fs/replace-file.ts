@@ -1,12 +1,14 @@
 import { randomUUID } from 'node:crypto'
 import { constants, createWriteStream, type Stats } from 'node:fs'
-import { type FileHandle, link, lstat, open, rename, writeFile } from 'node:fs/promises'
+import { type FileHandle, link, lstat, open, readdir, rename, writeFile } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { removeFile } from './remove-tree.ts'
 import { makeDirectory, resolveOutput } from './ownership.ts'
 import { SHELL_DESCRIPTOR } from './read-file.ts'
+import { isOfDeadProcess, PROCESS_PREFIX } from './scratch-directory.ts'
+import { BoundedMap } from '../util/bounded-map.ts'
 import { syncPaths } from './sync.ts'
 
 const DEVICE = /^\/dev\/(pts\/)?[^/]+$/
@@ -57,7 +59,8 @@ async function saveStream(path: string, data: AsyncIterable<Uint8Array>, modeMas
   const existing = await lstat(path).catch(() => undefined)
   if (existing?.isFIFO() === true && existing.uid === process.getuid?.()) return await writeToFifo(path, data)
   // not named after the file, where it could be another one of the user's
-  const part = join(dirname(path), `.nightshift-${randomUUID()}.part`)
+  const part = join(dirname(path), `.nightshift-${PROCESS_PREFIX}${randomUUID()}.part`)
+  await removeAbandonedParts(dirname(path))
   try {
     await pipeline(data, (await openNew(part, replacementMode(existing) & modeMask)).createWriteStream())
     await syncPaths([part])
@@ -66,6 +69,20 @@ async function saveStream(path: string, data: AsyncIterable<Uint8Array>, modeMas
   } catch (error) {
     await removeFile(part)
     throw error
+  }
+}
+
+/** A program may save thousands of files in one directory, so each is listed once. */
+const sweptDirs = new BoundedMap<string, true>(1000)
+
+/** Removes what killed processes have left of their downloads. */
+async function removeAbandonedParts(dir: string): Promise<void> {
+  if (sweptDirs.has(dir)) return
+  sweptDirs.set(dir, true)
+  for (const name of await readdir(dir).catch(() => [])) {
+    const owner = /^\.nightshift-(.+)[\da-f-]{36}\.part$/.exec(name)?.[1]
+    // it may be another user's
+    if (owner !== undefined && isOfDeadProcess(owner)) await removeFile(join(dir, name)).catch(() => undefined)
   }
 }
 

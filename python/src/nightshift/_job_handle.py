@@ -2,7 +2,6 @@
 
 import hashlib
 import json
-import os
 import re
 import time
 from collections.abc import Iterable, Iterator, Mapping
@@ -16,6 +15,7 @@ from ._connection import RETRY_S, Connection
 from ._errors import NightshiftError
 from ._http import STREAM_TIMEOUT_S, Http
 from ._job_inputs import CONTENT, StrPath, block_name, is_directory, prepare_directories
+from ._partial_files import partial_path
 
 JOBS = "/v1/computing/jobs"
 FINAL_STATES = ("COMPLETED", "FAILED", "CANCELLED")
@@ -255,7 +255,7 @@ class ResultFile:
             if part.is_symlink():
                 raise NightshiftError("NS_E_PATH_UNSAFE", f"{part} is a symlink", "save the results elsewhere")
         path.parent.mkdir(parents=True, exist_ok=True)
-        partial = path.parent / f".nightshift-{os.urandom(8).hex()}"
+        partial = partial_path(path.parent)
         try:
             with partial.open("xb") as file:
                 file.writelines(self._chunks())

@@ -1,4 +1,6 @@
+import { spawn } from 'node:child_process'
 import { hash } from 'node:crypto'
+import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { chmod, chown, mkdir, readdir, readFile, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -52,6 +54,25 @@ it.each([
   await expect(file.save(join(dir, 'a.txt'))).rejects.toMatchObject({ code })
   expect(await readFile(join(dir, 'a.txt'), 'utf8')).toBe('earlier')
   expect((await readdir(dir)).sort()).toEqual(['a.txt', 'a.txt.part'])
+})
+
+it('removes what a killed save has left, but not the file of one that still runs', async () => {
+  const dir = await folder()
+  const program = `import { saveToUserPath } from './src/fs/replace-file.ts'
+    await saveToUserPath(process.argv[1], async () => (console.log('open'), process.stdin))`
+  const start = async (name: string) => {
+    const child = spawn(process.execPath, ['--input-type=module', '-e', program, join(dir, name)])
+    onTestFinished(() => void child.kill())
+    await once(child.stdout, 'data')
+    return child
+  }
+  const [killed, running] = [await start('killed.txt'), await start('running.txt')]
+  killed.kill('SIGKILL')
+  await once(killed, 'exit')
+  await save(dir, 'a.txt')
+  running.stdin.end('complete')
+  await once(running, 'exit')
+  expect((await readdir(dir)).sort()).toEqual(['a.txt', 'running.txt'])
 })
 
 it('rejects symlinks that leave the directory or point to a hidden path', async () => {
