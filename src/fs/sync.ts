@@ -11,6 +11,7 @@ const CONCURRENT_SYNCS = 16
 /** The entry is gone, unreadable or a symlink loop, or is of a kind that its file system cannot sync. */
 const UNSYNCABLE = ['ENOENT', 'ENOTDIR', 'EACCES', 'EPERM', 'ELOOP', 'ENXIO', 'EINVAL', 'ENOTSUP', 'EROFS']
 const ignoreUnsyncable = ignoreCodes(...UNSYNCABLE)
+const syncDescriptor = promisify(fsync)
 const OPEN_FLAGS = constants.O_RDONLY | constants.O_NONBLOCK
 
 /** Syncs files and directories. A new name is durable only once its directory has been synced. */
@@ -32,7 +33,7 @@ export function syncPathsNow(paths: Iterable<string>): void {
 export async function syncPaths(paths: Iterable<string>): Promise<void> {
   const sync = async (path: string): Promise<void> => {
     const fd = openSync(osPath(path), OPEN_FLAGS)
-    await promisify(fsync)(fd).finally(() => closeSync(fd))
+    await syncDescriptor(fd).finally(() => closeSync(fd))
   }
   const limit = createSemaphore(CONCURRENT_SYNCS)
   await mapLimited(limit, [...new Set(paths)], async path => await sync(path).catch(ignoreUnsyncable))

@@ -2,7 +2,7 @@ import { Readable } from 'node:stream'
 import { Type } from '@sinclair/typebox'
 import { NightshiftError } from '../../model/errors.ts'
 import type { NodeService } from '../../node/node-service.ts'
-import { about, type Routes, streams } from './common-schemas.ts'
+import { about, DONE, GenericResponse, type Routes, streams } from './common-schemas.ts'
 import { uploadAbortSignal, streamRequestBodies } from '../server.ts'
 import { skipBytes } from '../../util/skip-bytes.ts'
 import { LIMITS } from '../../model/limits.ts'
@@ -98,6 +98,17 @@ export function contentRoutes(
       }
       onceSent(reply, () => found.keys().forEach(sha256 => downloads.noteSent(user.id, sha256)))
       return Object.fromEntries(found)
+    }
+  )
+  server.post(
+    '/content/received',
+    about("Report files as fetched that were read from this coordinator's disk", {
+      body: Hashes,
+      response: GenericResponse
+    }),
+    async ({ user, body: { hashes } }) => {
+      for (const sha256 of hashes) if (await rights.has(user, sha256)) downloads.noteSent(user.id, sha256)
+      return DONE
     }
   )
   server.post(

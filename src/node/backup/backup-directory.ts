@@ -10,6 +10,7 @@ import { tryParseJson } from '../../util/json.ts'
 import { copyTree, measureTree } from './copy-tree.ts'
 import type { BackupSnapshot } from './snapshots.ts'
 import { LAST_BACKUP_FILE } from '../../service/problems/problems.ts'
+import { blobDirectory } from '../../util/paths.ts'
 
 // A backup is a data directory with a manifest.
 
@@ -93,5 +94,5 @@ export async function readBackupManifest(dir: string): Promise<BackupManifest> {
 }
 
 async function measureContent(dir: string): Promise<BackupManifest['content']> {
-  return (await measureTree(join(dir, 'blobs', 'large')).catch(ignoreMissing)) ?? { files: 0, bytes: 0 }
+  return (await measureTree(join(blobDirectory(dir), 'large')).catch(ignoreMissing)) ?? { files: 0, bytes: 0 }
 }

@@ -84,7 +84,7 @@ export class Snapshots {
   }
 
   async #fill(dir: string): Promise<void> {
-    const target = await openBlobStore(join(dir, 'blobs'))
+    const target = await openBlobStore(blobDirectory(dir))
     const saving = new Map<string, Promise<void>>()
     const failures: unknown[] = []
     // A failure spoils the snapshot, but must not reach the coordinator's own deletion.

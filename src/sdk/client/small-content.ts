@@ -5,7 +5,8 @@ import { LIMITS } from '../../model/limits.ts'
 import { type BlobRef, SMALL_BLOB_BYTES } from '../../model/services.ts'
 import type { ApiClient } from './api-client.ts'
 import { streamOf } from '../../util/byte-queue.ts'
-import { downloadOrRead } from './local-content.ts'
+import { openLocalContent } from './local-content.ts'
+import { readInTurns } from '../../fs/read-in-turns.ts'
 
 const ROUTE = '/v1/computing/content'
 
@@ -22,12 +23,17 @@ export async function uploadBatch(client: ApiClient, contents: readonly Buffer[]
   return refs
 }
 
-/** Downloads files in the order of a list, and fetches each small one together with those that follow it. */
+/**
+ * Downloads files in the order of a list. It fetches each small one together with those that follow it, and reads large
+ * ones from the store of a local coordinator.
+ */
 export class BatchedDownloads {
   readonly #client: ApiClient
   /** of the small files that no batch has asked for yet */
   readonly #hashes: Set<string>
   #batch: Readonly<Record<string, unknown>> = {}
+  /** hashes of the files that the coordinator did not have to send */
+  readonly #readLocally = new Set<string>()
 
   constructor(client: ApiClient, files: readonly BlobRef[]) {
     this.#client = client
@@ -39,15 +45,32 @@ export class BatchedDownloads {
     this.#hashes.delete(sha256)
   }
 
-  /** As `downloadOrRead`. */
+  /** As `ApiClient.download`. The caller checks the hash, and is done with each part before it asks for the next. */
   async open(file: BlobRef, start: number, signal?: AbortSignal): Promise<AsyncIterable<Uint8Array>> {
     if (this.#hashes.has(file.sha256)) await this.#fetchBatch(signal)
     const data = Object.hasOwn(this.#batch, file.sha256) ? this.#batch[file.sha256] : undefined
-    if (typeof data !== 'string') return await downloadOrRead(this.#client, file, start, signal)
+    if (typeof data !== 'string') return this.#readAlone(file, start, signal)
     const content = Buffer.from(data, 'base64')
     if (content.length > file.size)
       throw new NightshiftError('NS_E_BLOB_CORRUPT', 'a file is longer than was announced')
     return streamOf(content.subarray(start))
+  }
+
+  /** Call once these files are saved. A job expires only when the coordinator knows that its output is fetched. */
+  async acknowledge(files: readonly BlobRef[]): Promise<void> {
+    const hashes = files.map(({ sha256 }) => sha256).filter(sha256 => this.#readLocally.delete(sha256))
+    for (let at = 0; at < hashes.length; at += LIMITS.batchedFiles)
+      await this.#client.post(`${ROUTE}/received`, { hashes: hashes.slice(at, at + LIMITS.batchedFiles) })
+  }
+
+  async *#readAlone(file: BlobRef, start: number, signal: AbortSignal | undefined): AsyncGenerator<Uint8Array> {
+    await using stored = await openLocalContent(this.#client, file.sha256)
+    if (stored === undefined) return yield* await this.#client.download(file, start, signal)
+    for await (const part of readInTurns(stored, { start, end: file.size })) {
+      signal?.throwIfAborted()
+      yield part
+    }
+    this.#readLocally.add(file.sha256)
   }
 
   async #fetchBatch(signal: AbortSignal | undefined): Promise<void> {

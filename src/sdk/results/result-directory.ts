@@ -32,6 +32,12 @@ import { BatchedDownloads } from '../client/small-content.ts'
 /** Downloads are synced together, and then get their names. */
 const SYNC_GROUP = { files: 128, bytes: 32 * 1024 ** 2 } as const
 
+interface Downloaded extends FileRef {
+  readonly target: string
+  /** its temporary name */
+  readonly downloaded: string
+}
+
 export interface SaveOptions extends OverwriteOptions {
   readonly signal?: AbortSignal | undefined
 }
@@ -226,9 +232,7 @@ export async function downloadFiles(
   if (results === undefined) for (const { path } of files) times.set(path, modifiedMsOf(join(dir, path)))
   const root = new RootedDir(dir)
   const source = new BatchedDownloads(client, files)
-  const pending: { path: string; size: number; target: string; downloaded: string }[] = []
-  const install = async (): Promise<void> => {
-    const group = pending.splice(0)
+  const install = async (group: readonly Downloaded[]): Promise<void> => {
     await syncPaths(group.map(({ downloaded }) => downloaded))
     for (const { path, target, downloaded } of group) {
       // A malicious coordinator can list thousands of likely names and stall until the user creates one (TOCTOU).
@@ -238,20 +242,36 @@ export async function downloadFiles(
       times.set(path, time)
     }
     await syncPaths(group.map(({ target }) => dirname(target)))
+    await source.acknowledge(group)
+  }
+  const pending: Downloaded[] = []
+  let installing = Promise.resolve()
+  /** The next group is downloaded while this one waits for the disk. */
+  const startInstall = async (): Promise<void> => {
+    await installing
+    installing = install(pending.splice(0))
+    // the next call reports it
+    installing.catch(() => undefined)
+  }
+  const installAll = async (): Promise<void> => {
+    await startInstall()
+    await installing
   }
   const download = async (counter: TransferCounter): Promise<void> => {
+    const targets = new Set<string>()
     for (const file of files) {
       const target = await root.prepare(checkRelativePath(file.path))
       // Two names may lead to one file, and so to one temporary file.
-      if (pending.some(other => other.target.toLowerCase() === target.toLowerCase())) await install()
+      if (targets.has(target.toLowerCase())) await installAll()
+      targets.add(target.toLowerCase())
       const downloaded = await downloadToTemp(source, file, target, counter, signal)
       if (downloaded === undefined) continue
       if (file.isExecutable === true) await makeExecutable(downloaded)
-      pending.push({ path: file.path, size: file.size, target, downloaded })
-      if (pending.length >= SYNC_GROUP.files || totalSize(pending) >= SYNC_GROUP.bytes) await install()
+      pending.push({ ...file, target, downloaded })
+      if (pending.length >= SYNC_GROUP.files || totalSize(pending) >= SYNC_GROUP.bytes) await startInstall()
     }
   }
-  await frontend.transfer(`fetching ${what}`, totalSize(files), download).finally(install)
+  await frontend.transfer(`fetching ${what}`, totalSize(files), download).finally(installAll)
 }
 
 /** Whoever may read the file may then run it. A result cannot choose any other bit of its mode. */
@@ -299,7 +319,7 @@ async function downloadToTemp(
   let sha256: string
   try {
     const parts = file.size === 0 ? [] : counter.count(await source.open(file, start, signal))
-    sha256 = await appendHashing(fd, parts)
+    sha256 = await appendHashing(fd, parts, file.size - start)
   } catch (error) {
     // Only an interrupted download is worth resuming.
     if (error instanceof NightshiftError && error.code === 'NS_E_BLOB_CORRUPT') await removeFile(partial)
