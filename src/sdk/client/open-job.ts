@@ -10,7 +10,8 @@ import type { JobClient } from './jobs-api.ts'
 
 /** A job that takes further chunks. Its methods wait out a restart of the coordinator. */
 export class OpenJob extends JobHandle {
-  readonly #client: JobClient
+  /** the one that was last connected */
+  #client: JobClient
   /** the cursor after the last outcome that `next` has returned, and the one that the coordinator has stored */
   #returned: number
   #stored: number
@@ -87,6 +88,13 @@ export class OpenJob extends JobHandle {
   }
 
   async #request<T>(send: (client: JobClient) => Promise<T>): Promise<T> {
-    return await requestWithReconnect({ connect: this.#client.reconnect }, send)
+    let isRetry = false
+    // finding the coordinator again costs as much as a small request
+    const connect = async (): Promise<JobClient> => {
+      if (isRetry) this.#client = await this.#client.reconnect()
+      isRetry = true
+      return this.#client
+    }
+    return await requestWithReconnect({ connect }, send)
   }
 }
