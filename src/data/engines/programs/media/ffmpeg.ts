@@ -128,8 +128,8 @@ export async function probeVideo(file: ProgramFile): Promise<Media & { readonly 
 /** Starting ffmpeg costs more than copying a short piece, so one process takes several. Each needs a few threads. */
 const BATCH_FILES = 16
 
-export function* batches<T>(items: readonly T[]): Iterable<readonly T[]> {
-  for (let i = 0; i < items.length; i += BATCH_FILES) yield items.slice(i, i + BATCH_FILES)
+export function* batches<T>(items: readonly T[], size = BATCH_FILES): Iterable<readonly T[]> {
+  for (let i = 0; i < items.length; i += size) yield items.slice(i, i + size)
 }
 
 export const inputs = (files: readonly Pick<ProgramFile, 'path'>[]): readonly string[] =>

@@ -1,4 +1,5 @@
 import { createReadStream } from 'node:fs'
+import { availableParallelism } from 'node:os'
 import { join } from 'node:path'
 import { withScratch } from '../joining.ts'
 import type { ProgramFile } from '../program.ts'
@@ -36,6 +37,8 @@ export interface Scan {
 }
 
 const [KEY, DISCARD] = [1, 4]
+/** The engine's limits on memory and threads cover all of them. */
+const MAX_PROCESSES = 2
 
 /**
  * @param stream a stream specifier, such as `a:0`
@@ -49,25 +52,38 @@ export async function scan<File extends ProgramFile>(
 ): Promise<readonly (File & Scan)[]> {
   return await withScratch(async dir => {
     const scans: (File & Scan)[] = []
-    for (const batch of batches(files)) {
-      const listing = (i: number): string => join(dir, String(i))
-      const copy = ['-c', 'copy', ...options, '-f', 'framecrc']
-      const outputs = batch.flatMap((_, i) => ['-map', `${i}:${stream}`, ...copy, local(listing(i))])
-      const starts: number[] = []
-      try {
-        await ffmpeg({ name: batch[0]?.name ?? '' }, ['-copyts', ...inputs(batch), ...outputs], line => {
-          if (line.startsWith('  Duration: ')) starts.push(Number(/start: (-?[\d.]+)/.exec(line)?.[1] ?? 0))
-        })
-      } catch (error) {
-        // find the file to blame
-        if (batch.length > 1) for (const file of batch) await scan([file], stream, undefined, options)
-        throw error
-      }
-      for (const [i, file] of batch.entries())
-        scans.push({ ...file, fileStart: starts[i] ?? 0, ...(await read(listing(i), it => onPacket?.(it, file))) })
+    for (const round of batches([...batches(files)], Math.min(availableParallelism(), MAX_PROCESSES))) {
+      const listings = round.map(async (batch, i) => await list(batch, stream, options, join(dir, `${i}-`)))
+      // no process may outlive the directory
+      await Promise.allSettled(listings)
+      for (const listing of listings)
+        for (const { file, path, fileStart } of await listing)
+          scans.push({ ...file, fileStart, ...(await read(path, packet => onPacket?.(packet, file))) })
     }
     return scans
   })
+}
+
+/** Has one process list the packets of each file, at a path that starts with `prefix`. */
+async function list<File extends ProgramFile>(
+  files: readonly File[],
+  stream: string,
+  options: readonly string[],
+  prefix: string
+): Promise<readonly { file: File; path: string; fileStart: number }[]> {
+  const copy = ['-c', 'copy', ...options, '-f', 'framecrc']
+  const outputs = files.flatMap((_, i) => ['-map', `${i}:${stream}`, ...copy, local(`${prefix}${i}`)])
+  const starts: number[] = []
+  try {
+    await ffmpeg({ name: files[0]?.name ?? '' }, ['-copyts', ...inputs(files), ...outputs], line => {
+      if (line.startsWith('  Duration: ')) starts.push(Number(/start: (-?[\d.]+)/.exec(line)?.[1] ?? 0))
+    })
+  } catch (error) {
+    // find the file to blame
+    if (files.length > 1) for (const file of files) await list([file], stream, options, prefix)
+    throw error
+  }
+  return files.map((file, i) => ({ file, path: `${prefix}${i}`, fileStart: starts[i] ?? 0 }))
 }
 
 async function read(path: string, onPacket: (packet: Packet) => void): Promise<Omit<Scan, 'fileStart'>> {
