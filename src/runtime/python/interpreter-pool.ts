@@ -17,6 +17,15 @@ const HEAP_MIB = 160
  */
 const TIERING_BUDGET_BYTES = 400_000_000
 
+const NODE_FLAGS = [
+  `--max-old-space-size=${HEAP_MIB}`,
+  `--wasm-tiering-budget=${TIERING_BUDGET_BYTES}`,
+  // a task calls few of the interpreter's functions
+  '--wasm-lazy-validation',
+  // nearly all that the start allocates survives, so collecting it is in vain
+  '--min-semi-space-size=16'
+]
+
 export async function openInterpreterPool(
   { cacheDir, slots, ready = slots, lentSlots = () => ready, niceness, log = () => undefined }: PythonExecutorOptions,
   isolation: RunnerIsolation,
@@ -34,7 +43,7 @@ export async function openInterpreterPool(
     isolation,
     args: ['serve'],
     files,
-    nodeFlags: [`--max-old-space-size=${HEAP_MIB}`, `--wasm-tiering-budget=${TIERING_BUDGET_BYTES}`],
+    nodeFlags: NODE_FLAGS,
     log
   })
   signal.throwIfAborted()
