@@ -133,7 +133,7 @@ export function createServer(role: Role, log: Logger, { tls, proxy }: RemoteAcce
     frameworkErrors: (error, _request, reply) => void sendError(fromHttp(error), reply),
     clientErrorHandler: rejectMalformedRequest
   }) as unknown as FastifyInstance
-  server.setValidatorCompiler(validatorCompiler(role))
+  server.setValidatorCompiler(validatorCompiler(server, role))
   // Responses already match their schemas; a schema serializer would only drop unlisted fields.
   server.setSerializerCompiler(() => data => JSON.stringify(data))
   if (tls instanceof CertificateFiles)
@@ -183,8 +183,14 @@ export function createServer(role: Role, log: Logger, { tls, proxy }: RemoteAcce
   return server
 }
 
+/** Their schemas are by far the largest, and the first job would wait for them. */
+const SUBMIT_ROUTES = ['POST /v1/computing/jobs/check', 'POST /v1/computing/jobs']
+
 /** Compiles each route's schema on first use; compiling all of them would double startup time. */
-function validatorCompiler(role: Role): (route: { schema: unknown }) => ValidateFunction {
+function validatorCompiler(
+  server: FastifyInstance,
+  role: Role
+): (route: Route & { schema: unknown }) => ValidateFunction {
   const ajv = new Ajv({
     // ByteNite clients send numbers as strings, and fields from other versions.
     removeAdditional: false,
@@ -201,10 +207,13 @@ function validatorCompiler(role: Role): (route: { schema: unknown }) => Validate
     code: { optimize: false }
   })
   addFormats.default(ajv)
-  return ({ schema }) => {
-    let check: ValidateFunction | undefined
+  return ({ schema, method, url }) => {
+    let compiled: ValidateFunction | undefined
+    const compile = (): ValidateFunction => (compiled ??= ajv.compile(schema as object))
+    if (SUBMIT_ROUTES.includes(`${method} ${url}`))
+      server.server.once('listening', () => setTimeout(compile, 100).unref())
     const validate = (...input: Parameters<ValidateFunction>): true | { readonly error: unknown } => {
-      check ??= ajv.compile(schema as object)
+      const check = compile()
       if (check(...input)) return true
       const error = check.errors
       // Errors reference the body, and each validator would retain its last ones.
