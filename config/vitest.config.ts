@@ -5,13 +5,20 @@ import { failureReporter } from '../test/support/failure-reporter.ts'
 import { LongFilesFirst } from '../test/tiers/sequencer.ts'
 import { outcomeReporter } from '../test/tiers/skips.ts'
 import { timeReporter } from '../test/tiers/times.ts'
-import { FULL, SOAK } from '../test/support/full.ts'
+import { FULL, SOAK, TEST_SEED } from '../test/support/full.ts'
 
 const {
   NIGHTSHIFT_TEST_PROGRESS: progress,
   NIGHTSHIFT_TEST_STAGE: stage,
   NIGHTSHIFT_TEST_OUTCOMES: outcomes
 } = process.env
+// all test processes share one seed
+process.env['NIGHTSHIFT_SEED'] = String(TEST_SEED)
+if (SOAK) {
+  process.env['NIGHTSHIFT_SEED_OFFSET'] = String(TEST_SEED - 1)
+  console.log(`NIGHTSHIFT_SEED=${TEST_SEED} replays this run`)
+}
+
 const isResumable = progress !== undefined && stage !== undefined
 const recorders = isResumable ? [progressReporter(stage, progress)] : []
 if (outcomes !== undefined) recorders.push(outcomeReporter(outcomes))

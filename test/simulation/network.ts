@@ -113,7 +113,8 @@ export class SimulatedNetwork {
     this.#io = new SimulatedCoordinatorIo(this, options, key => this.#disk.get(key))
     this.#onBatch = options.onBatch ?? (() => undefined)
     this.#unchecked = options.unchecked === true
-    this.random = new SeededRandom(seed)
+    // see fresh-seeds.ts
+    this.random = new SeededRandom(seed + Number(process.env['NIGHTSHIFT_SEED_OFFSET'] ?? 0))
     this.#results = new SimulatedResults(options, this.#io.resultKinds, this.random)
     this.ran = this.#results.ran
     const config = {

@@ -32,9 +32,10 @@ export function ciFiles(): string[] {
   return linesOf('test/tiers/ci.txt')
 }
 
-/** The files of the soak: its own, and those of other tiers that have larger sizes or further cases under `SOAK`. */
+/** The files of the soak: its own, and those of other tiers that have larger sizes or fresh seeds under `SOAK`. */
 export function soakFiles(): string[] {
-  const grows = (file: string): boolean => /^import .*(\bSOAK\b|saved-forms)/m.test(readFileSync(file, 'utf8'))
+  const grows = (file: string): boolean =>
+    /^import .*(\bSOAK\b|\bSimulatedNetwork\b|saved-forms)/m.test(readFileSync(file, 'utf8'))
   return allFiles().filter(file => tierOf(file) === 'soak' || grows(file))
 }
 

@@ -2,6 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { openAttempts } from '../../../src/coordinator/attempt.ts'
 import { UNITS_PER_BYC } from '../../../src/model/bytechip.ts'
 import { appClass, newWorkerReputation } from '../../../src/verification/worker-reputation.ts'
+import { keepRegressionSeed } from '../fresh-seeds.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import type { WorkerBehaviour } from '../simulated-worker.ts'
@@ -37,6 +38,7 @@ describe('a job in which one chunk exhausts the credit of a worker', () => {
   })
 
   it('is not left to a coalition while all other hosts await payment', () => {
+    keepRegressionSeed()
     const { net, record, add } = network([])
     for (let i = 0; i < 7; i++) {
       add(`w${i}`, 20, { taskMs: 20_000, slots: 1 })

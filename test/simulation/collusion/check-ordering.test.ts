@@ -5,6 +5,7 @@ import type { Chunk, Job } from '../../../src/coordinator/job-state.ts'
 import { Turn } from '../../../src/coordinator/turn.ts'
 import { strike } from '../../../src/coordinator/verification/pipeline/strikes.ts'
 import { reason } from '../../../src/model/reasons.ts'
+import { keepRegressionSeed } from '../fresh-seeds.ts'
 import { declined } from '../accomplices.ts'
 import { proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
@@ -109,6 +110,7 @@ it('verifiers of a discarded result do not count as checks of each other', () =>
 })
 
 it('checks drawn for an unproven worker do not count for proven hosts once it is banned', () => {
+  keepRegressionSeed()
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   for (const name of ['x0', 'x1', 'x2'])
     net.addWorker(name, { ...ATTACKER, network: name, slots: 16, priceLevel: 3000 })
@@ -155,6 +157,7 @@ it('verifiers of one result do not count as checks of a later one', () => {
 })
 
 it('revoking wrong results keeps the checks of the correct one', () => {
+  keepRegressionSeed()
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   const lies = ({ epoch }: { readonly epoch: number }): boolean => epoch > 2 && epoch % 2 === 0
   for (let i = 0; i < 20; i++) net.addWorker(`w${i}`, { taskMs: 100, slots: 1, network: `w${i}`, lies })

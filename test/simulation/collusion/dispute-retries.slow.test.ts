@@ -7,6 +7,7 @@ import { giveUpChunk } from '../../../src/coordinator/verification/pipeline/stri
 import { openRound } from '../../../src/market/auction.ts'
 import { reason } from '../../../src/model/reasons.ts'
 import { hostName, isHostName } from '../../../src/verification/worker-reputation.ts'
+import { keepRegressionSeed } from '../fresh-seeds.ts'
 import { proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import type { SimulatedTask } from '../simulated-worker.ts'
@@ -63,6 +64,7 @@ it('an outvoted attacker is penalized even if its chunk fails', () => {
 })
 
 it('a retry re-verifies the results of a host whose audit was disputed when the job failed', () => {
+  keepRegressionSeed()
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   let isOver = false
   for (let i = 0; i < 4; i++) net.addWorker(`w${i}`, { taskMs: 2000, slots: 1, network: `w${i}` })

@@ -3,6 +3,7 @@ import { revealedAttempts } from '../../../src/coordinator/attempt.ts'
 import type { Chunk, Job, JobRecord } from '../../../src/coordinator/job-state.ts'
 import { Turn } from '../../../src/coordinator/turn.ts'
 import { failExhaustedChunk } from '../../../src/coordinator/verification/pipeline/failures.ts'
+import { keepRegressionSeed } from '../fresh-seeds.ts'
 import { proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 
@@ -34,6 +35,7 @@ it('a few lucky draws do not let colluders outvote an honest check', () => {
 })
 
 it('a colluding majority of the proven hosts does not win a dispute', () => {
+  keepRegressionSeed()
   const net = new SimulatedNetwork(5, { platforms: [], unchecked: true })
   const add = (name: string, lies = false): void =>
     net.addWorker(name, { taskMs: 20, slots: 1, network: name, coalition: 'x', lies })
@@ -150,6 +152,7 @@ it('an outvoted worker gets no strike while few hosts are back from an outage', 
 })
 
 it('backs off a host that is repeatedly outvoted under fixed replicas', () => {
+  keepRegressionSeed()
   const net = networkOf(15, () => false)
   net.addWorker('x', { taskMs: 20, slots: 1, network: 'x', lies: true, priceLevel: 1 })
   net.quiet(300)

@@ -3,6 +3,7 @@ import { attemptsIn, holdersOf, openAttempts } from '../../../src/coordinator/at
 import type { CoordinatorEvent, ResultsStored } from '../../../src/coordinator/events.ts'
 import type { JobRecord } from '../../../src/coordinator/job-state.ts'
 import type { AttemptId } from '../../../src/model/task.ts'
+import { keepRegressionSeed } from '../fresh-seeds.ts'
 import { ACCOMPLICES, declined, forgedResultHash, submitToAttackers } from '../accomplices.ts'
 import { disconnectWorkers, proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
@@ -86,6 +87,7 @@ function start(net: SimulatedNetwork, record: JobRecord, chunkCount: number): vo
 }
 
 it.each([false, true])('revokes confirmed forgeries when sibling keys are penalized (paid: %s)', asksForPay => {
+  keepRegressionSeed()
   const record = jobOf(ID)
   const { net, show } = simultaneousForgeries({ record, keys: 40, liesOfKey: 1, asksForPay })
   start(net, record, 50)
@@ -98,6 +100,7 @@ it.each([false, true])('revokes confirmed forgeries when sibling keys are penali
 
 /** A job with some confirmed forgeries. The others are disputed and await their files. */
 function withPendingForgeries(asksForPay: boolean, prepare: (net: SimulatedNetwork) => void = () => undefined) {
+  keepRegressionSeed()
   const record = jobOf(ID, WITH_COMPARATOR)
   const { net, show } = simultaneousForgeries({ record, keys: 1, liesOfKey: 40, asksForPay })
   prepare(net)

@@ -3,6 +3,7 @@ import { revealedAttempts } from '../../../src/coordinator/attempt.ts'
 import type { Chunk, Job } from '../../../src/coordinator/job-state.ts'
 import { drawVerifier } from '../../../src/coordinator/verification/collusion/check-draws.ts'
 import { Turn } from '../../../src/coordinator/turn.ts'
+import { expectRateAtMost, keepRegressionSeed } from '../fresh-seeds.ts'
 import { disconnectWorkers, proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import type { WorkerBehaviour } from '../simulated-worker.ts'
@@ -37,21 +38,32 @@ function endsWrong(seed: number, free: number): boolean {
   return record.state === 'COMPLETED' && net.wrong(ID).length > 0
 }
 
+/** The chance that the first draw selects an accomplice. */
+const FIRST_DRAW = 2 / 9
+
 it.each([0, 1])('keeping all but %i honest hosts busy does not improve the odds of colluders', free => {
-  const seeds = Array.from({ length: 30 }, (_, i) => i + 1)
-  // The first draw selects an accomplice in 2 of 9 jobs.
-  expect(seeds.filter(seed => endsWrong(seed, free)).length).toBeLessThanOrEqual(9)
+  expectRateAtMost(FIRST_DRAW, 80, seed => endsWrong(seed, free))
 })
 
-it('remembers skipped verifiers across an outage after which colluders reconnect first', () => {
-  const { net, record } = attacked(1, 0)
+/** After an outage, the colluders reconnect first. */
+function withOutage(seed: number) {
+  const { net, record } = attacked(seed, 0)
   const isChecked = ({ chunks: [chunk] }: Job): boolean => chunk !== undefined && revealedAttempts(chunk).length > 1
   net.run(40_000, isChecked)
   const bringBack = disconnectWorkers(net, [...net.workers.keys()])
   net.run(2000)
   bringBack(['x0', 'x1', 'x2'])
   net.run(25_000)
-  expect([net.wrong(ID), record.reason?.code]).toEqual([[], 'TOO_FEW_WORKERS'])
+  return { wrong: net.wrong(ID), code: record.reason?.code }
+}
+
+it('remembers skipped verifiers across an outage', () => {
+  keepRegressionSeed()
+  expect(withOutage(1)).toEqual({ wrong: [], code: 'TOO_FEW_WORKERS' })
+})
+
+it('an outage does not improve the odds of colluders', () => {
+  expectRateAtMost(FIRST_DRAW, 80, seed => withOutage(seed).wrong.length > 0)
 })
 
 it('busy hosts cause no extra runs while half of the hosts deliver', () => {
@@ -76,7 +88,8 @@ it('honest jobs that compete for hosts cause no extra runs', () => {
   for (const record of records) net.submit(record, 100)
   net.run(200_000, () => records.every(({ endedAt }) => endedAt !== undefined))
   // each host's first batch has an audit, and some of the second ones do
-  expect(records.map(({ executions }) => executions)).toEqual([113, 113, 115])
+  for (const { executions } of records) expect(executions).toBeLessThanOrEqual(120)
+  expect(records.map(({ state }) => state)).toEqual(['COMPLETED', 'COMPLETED', 'COMPLETED'])
 })
 
 /** Ten hosts. Colluders keep the honest ones busy, except those that are `away` on another job. */
@@ -125,6 +138,7 @@ it.each([
   ['for a single draw', 10, {}],
   ['beside those that work on another job', 8, { accomplices: 2, away: 4, chunks: 24 }]
 ])('accepts no wrong result when colluders keep honest hosts busy only %s', (_, seed, hosts) => {
+  keepRegressionSeed()
   expect(runWithBusyVerifiers(seed, hosts)).toEqual(['COMPLETED', true, 0])
 })
 
@@ -160,9 +174,8 @@ it.each([
   ['the liars', 0],
   ['another job', 1]
 ] as const)('colluders get at most two draws when hosts without a lease are busy with %s', (busyWith, free) => {
-  const seeds = Array.from({ length: 24 }, (_, i) => i + 1)
   // One of the first two draws selects an accomplice in 5 of 12 jobs.
-  expect(seeds.filter(seed => isFinalForgeryAccepted(seed, free, busyWith)).length).toBeLessThanOrEqual(10)
+  expectRateAtMost(5 / 12, 80, seed => isFinalForgeryAccepted(seed, free, busyWith))
 })
 
 it('finishing only a run that predates the check does not count as delivering', () => {

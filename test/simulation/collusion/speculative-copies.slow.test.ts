@@ -2,6 +2,7 @@ import { describe, expect, it } from 'vitest'
 import type { CoordinatorEvent } from '../../../src/coordinator/events.ts'
 import type { AttemptId } from '../../../src/model/task.ts'
 import { appClass, newWorkerReputation } from '../../../src/verification/worker-reputation.ts'
+import { keepRegressionSeed } from '../fresh-seeds.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import { fileOf, success, type WorkerBehaviour } from '../simulated-worker.ts'
@@ -93,6 +94,7 @@ describe('colluders that stay idle for speculative copies get no wrong result ac
 })
 
 it('decides a result whose batch passed while the result checker awaited the files of a copy', () => {
+  keepRegressionSeed()
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   const manifest = { determinism: 'fuzzy', comparator: 'like.wasm' } as const
   const record = simulatedJob(ID, { replicas: undefined }, 900_000_000_000n, manifest)

@@ -1,6 +1,7 @@
 import { expect, it } from 'vitest'
 import type { Chunk, Job } from '../../../src/coordinator/job-state.ts'
 import { RUNNING_SHARE } from '../../../src/coordinator/verification/collusion/unproven-workers.ts'
+import { keepRegressionSeed } from '../fresh-seeds.ts'
 import { disconnectWorkers, proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import { attackUnprovenPool, throwawayKeys } from '../throwaway-keys.ts'
@@ -14,6 +15,7 @@ it('single-use keys stay within the unproven share, including speculative copies
 
 // Up to 1% of such forgeries may pass, so not every seed has none. These seeds fail without the extra checks.
 it.each([2, 6])('single-use keys get no wrong result accepted while no host is proven (seed %i)', seed => {
+  keepRegressionSeed()
   const { record, tries, wrong } = attackUnprovenPool({ seed, chunkCount: 40, hosts: 30, keysOfHost: 2 })
   expect(record.state).toBe('COMPLETED')
   expect(tries).toBeGreaterThan(0)

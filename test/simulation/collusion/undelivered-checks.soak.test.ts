@@ -2,6 +2,7 @@ import { expect, it } from 'vitest'
 import { reason } from '../../../src/model/reasons.ts'
 import { isHostName } from '../../../src/verification/worker-reputation.ts'
 import type { TaskResult } from '../../../src/worker/state.ts'
+import { keepRegressionSeed } from '../fresh-seeds.ts'
 import { proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import { failure } from '../simulated-worker.ts'
@@ -70,6 +71,7 @@ it.each([
   ['are given back', 32, 1],
   ['lose their results', 8, 2]
 ] as const)('audits that %s on honest hosts are not redrawn until they reach an accomplice', (trouble, slots, seed) => {
+  keepRegressionSeed()
   expect(run({ trouble, forMs: 60_000, spared: 3, lie: true, slots, seed })).toMatchObject({
     state: 'COMPLETED',
     wrong: []
@@ -82,6 +84,7 @@ it('repeated transport failures do not let an attacker evade audits', () => {
 })
 
 it('revokes wrong results on retry of a job that failed with an undelivered audit', () => {
+  keepRegressionSeed()
   const end = run({ trouble: 'fail in transport', forMs: 90_000, spared: 3, lie: true, isRetried: true })
   expect(end).toMatchObject({ state: 'COMPLETED', wrong: [] })
 })

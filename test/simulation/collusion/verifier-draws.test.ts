@@ -3,6 +3,7 @@ import { fundsOf } from '../../../src/coordinator/billing/funds.ts'
 import type { Job, JobRecord } from '../../../src/coordinator/job-state.ts'
 import { Turn } from '../../../src/coordinator/turn.ts'
 import { appClass, newWorkerReputation } from '../../../src/verification/worker-reputation.ts'
+import { keepRegressionSeed } from '../fresh-seeds.ts'
 import { proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import type { WorkerBehaviour } from '../simulated-worker.ts'
@@ -37,6 +38,7 @@ it('zero-price colluders cannot verify each other once the budget is exhausted',
 })
 
 it('a drawn verifier keeps its check while its bid is pending', () => {
+  keepRegressionSeed()
   const record = simulatedJob(ID, { replicas: undefined, estimate: TASK_MS / 1000 })
   const net = pool(record, () => ({ taskMs: 1, lies: true }))
   // An unresponsive coalition key keeps each round open until its deadline.

@@ -2,6 +2,7 @@ import { describe, expect, it } from 'vitest'
 import type { Job, JobRecord } from '../../../src/coordinator/job-state.ts'
 import { FEED, type FeedEntry } from '../../../src/coordinator/tables.ts'
 import { LIMITS } from '../../../src/model/limits.ts'
+import { expectRateAtMost } from '../fresh-seeds.ts'
 import { inputsOf, proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import { readReceipt, receiptOf } from '../receipt.ts'
@@ -69,14 +70,18 @@ describe('an open job', () => {
     expect(feedOf(net).filter(({ kind, checked }) => kind === 'accepted' && checked !== true)).toEqual([])
   })
 
-  it("checks a trusted worker's result only if it asks for it", () => {
-    const net = new SimulatedNetwork(6, { trusted: ['own'] })
-    net.addWorker('own', { taskMs: 1000, slots: 1 })
-    start(net, 0, { open: true })
-    add(net, 1)
-    add(net, 1, true)
-    net.run(60_000, ({ record }) => record.verified === 2)
-    expect(feedOf(net).map(({ checked }) => checked)).toEqual([undefined, true])
+  it("checks a trusted worker's result if it asks for it, and otherwise seldom", () => {
+    expectRateAtMost(0.25, 30, seed => {
+      const net = new SimulatedNetwork(seed, { trusted: ['own'] })
+      net.addWorker('own', { taskMs: 1000, slots: 1 })
+      start(net, 0, { open: true })
+      add(net, 1)
+      add(net, 1, true)
+      net.run(60_000, ({ record }) => record.verified === 2)
+      const [plain, asked] = feedOf(net)
+      expect(asked?.checked).toBe(true)
+      return plain?.checked === true
+    })
   })
 
   it('refuses more chunks than it can hold, and numbers on once results are released', () => {

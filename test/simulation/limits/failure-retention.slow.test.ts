@@ -46,8 +46,10 @@ it('keeps all chunk errors but the first only in the database', () => {
   expect(record.error?.message).toContain('20 of 20 chunks failed; chunk 0: APP_FAILED: aaa')
   expect(attemptsInMemory(net)).toBe(0)
   expect(chunks.filter(({ error }) => error !== undefined)).toEqual([])
-  const stored = CHUNKS.decode(net.written().find(({ key }) => key === CHUNKS.key([ID, 2]))?.value ?? '')
-  expect(stored).toMatchObject({ error: { message: `APP_FAILED: ${LONG}` }, attempts: { length: 2 } })
+  const stored = net.written().flatMap(({ key, value = '' }) => (key.startsWith('chunk/') ? CHUNKS.decode(value) : []))
+  // the job gave up the others before their second try
+  const retried = stored.find(({ index, attempts }) => index > 0 && attempts.length === 2)
+  expect(retried).toMatchObject({ error: { message: `APP_FAILED: ${LONG}` } })
 })
 
 it('a failed job drops the attempts of its pending chunks', () => {

@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import type { Job } from '../../../src/coordinator/job-state.ts'
+import { keepRegressionSeed } from '../fresh-seeds.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import type { WorkerBehaviour } from '../simulated-worker.ts'
@@ -64,6 +65,7 @@ describe('adaptive verification', () => {
   )
 
   it('bans an honest worker whose hardware miscomputes two checked results, and no other', () => {
+    keepRegressionSeed()
     const cell = { attack: 'lying auditor', share: 0.3, workers: 10, chunksEach: 200, proven: false } as const
     expect(runCell(cell, 34_486)).toMatchObject({ state: 'COMPLETED', wrong: 0, honestBanned: 0, faultyBanned: 1 })
   })

@@ -2,6 +2,7 @@ import { expect, it } from 'vitest'
 import type { CoordinatorEvent } from '../../../src/coordinator/events.ts'
 import { reason } from '../../../src/model/reasons.ts'
 import { appClass, newWorkerReputation } from '../../../src/verification/worker-reputation.ts'
+import { keepRegressionSeed } from '../fresh-seeds.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 
@@ -31,6 +32,7 @@ function declines(net: SimulatedNetwork, worker: string, wants: (chunk: number) 
 }
 
 it('revokes a wrong result when a sibling key that declined its chunk is penalized', () => {
+  keepRegressionSeed()
   const { net, record } = provenPool('first', 'next')
   net.addWorker('first', { taskMs: 2000, network: 'one', lies: ({ ran }) => ran === 3 })
   let lies = false
@@ -50,6 +52,7 @@ it('revokes a wrong result when a sibling key that declined its chunk is penaliz
 })
 
 it('a strike in the job of a member does not let a malicious worker evade an audit', () => {
+  keepRegressionSeed()
   const { net, record } = provenPool('liar')
   const lies = ({ ran }: { readonly ran: number }) => ran === 3 || ran > 20
   net.addWorker('liar', { taskMs: id => (id === ID ? 2000 : 10), slots: 1, network: 'one', asksForPay: true, lies })

@@ -2,6 +2,7 @@ import { describe, expect, it } from 'vitest'
 import type { CoordinatorEvent, ResultsChecked } from '../../../src/coordinator/events.ts'
 import type { JobRecord } from '../../../src/coordinator/job-state.ts'
 import { appClass, newWorkerReputation } from '../../../src/verification/worker-reputation.ts'
+import { keepRegressionSeed } from '../fresh-seeds.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import type { WorkerBehaviour } from '../simulated-worker.ts'
@@ -45,6 +46,7 @@ describe('an audit that fails without a strike lets no wrong result of its batch
 })
 
 it('rechecks unpaid results after a failed audit without a strike and pays the correct ones', () => {
+  keepRegressionSeed()
   const net = new SimulatedNetwork(1, { unchecked: true })
   const record = simulatedJob(ID, { replicas: undefined }, BUDGET)
   const apps = { [appClass(record.spec.app)]: { passes: 100, at: net.now } }
@@ -62,6 +64,7 @@ it('rechecks unpaid results after a failed audit without a strike and pays the c
 })
 
 it('the files of a revoked result do not satisfy the fetch of its replacement', () => {
+  keepRegressionSeed()
   const net = new SimulatedNetwork(1, { unchecked: true })
   const record = simulatedJob(ID, { replicas: undefined }, BUDGET)
   const apps = { [appClass(record.spec.app)]: { passes: 100, at: net.now } }

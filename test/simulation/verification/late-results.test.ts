@@ -1,4 +1,5 @@
 import { expect, it } from 'vitest'
+import { keepRegressionSeed } from '../fresh-seeds.ts'
 import { proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 
@@ -9,6 +10,7 @@ it.each([
   { trusted: ['slow'], replicas: undefined },
   { trusted: ['slow'], replicas: 1 }
 ])('a wrong result does not outweigh a late one without reference runs: %j', ({ trusted, replicas }) => {
+  keepRegressionSeed()
   // With this seed no wrong result is audited.
   const net = new SimulatedNetwork(10, { platforms: [], trusted, unchecked: true })
   const record = simulatedJob(ID, { replicas, estimate: 1 }, 900_000_000_000n)

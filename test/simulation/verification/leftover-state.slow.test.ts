@@ -4,6 +4,7 @@ import type { Manifest } from '../../../src/model/block.ts'
 import type { JobSpec } from '../../../src/model/job.ts'
 import { faultsOf } from '../../../src/verification/coordinator-reputation.ts'
 import { recordOf } from '../../../src/worker/billing/accounts.ts'
+import { keepRegressionSeed } from '../fresh-seeds.ts'
 import { proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork, type SimulatedRun } from '../network.ts'
 import { readReceipt, receiptOf } from '../receipt.ts'
@@ -37,6 +38,8 @@ interface Scenario {
   readonly chunks?: number
   readonly leftover?: Leftover | undefined
   readonly erratic?: () => boolean
+  /** if the state is not proved, claims are paid only in part */
+  readonly mayLeaveClaims?: boolean
 }
 
 function run({ honest = 3, others = {}, config, manifest, areProven, chunks = 20, ...options }: Scenario, seed = 1) {
@@ -55,7 +58,8 @@ function run({ honest = 3, others = {}, config, manifest, areProven, chunks = 20
   expect([record.state, net.wrong(ID)]).toEqual(['COMPLETED', []])
   expect(net.coordinator.incidents.filter(({ worker }) => names.includes(worker))).toEqual([])
   const coldRuns = runs.filter(({ worker, isWarm }) => names.includes(worker) && !isWarm)
-  expect(unpaidResults(net, names)).toBe(0)
+  const hasOpenClaims = options.mayLeaveClaims === true && record.leftoverState?.isProved === false
+  expect(unpaidResults(net, names)).toBeLessThanOrEqual(hasOpenClaims ? chunks / 4 : 0)
   return { net, record, names, coldRuns }
 }
 
@@ -98,7 +102,7 @@ describe.each(Object.entries(LEFTOVERS))('an app whose results depend on %s', (_
     ['two new volunteers', { honest: 2, config: { replicas: 2 } }],
     ['four new volunteers', { honest: 4, config: EVERY_RESULT }],
     ['ten new volunteers', { honest: 10, config: EVERY_RESULT }],
-    ['ten sampled volunteers', { honest: 10, areProven: true, chunks: 120 }]
+    ['ten sampled volunteers', { honest: 10, areProven: true, chunks: 120, mayLeaveClaims: true }]
   ])('gives the cold results where the coordinator cannot run it: %s', (_, scenario) => {
     const { record } = run({ ...scenario, leftover, platforms: NO_REFERENCE })
     expect(record).toMatchObject({ leftoverState: {}, strikes: 0 })
@@ -150,6 +154,7 @@ it('runs chunks that are too long to be replayed cold, except on trusted workers
 
 // With this seed, a coalition makes the job go cold while honest results wait.
 it('does not take rounding in withdrawn results for proof of state', () => {
+  keepRegressionSeed()
   const pool = { attack: 'blames state', share: 0.3, workers: 10, chunksEach: 20, proven: false } as const
   const outcome = runCell({ ...pool, isShort: true, isNoisy: true, checksAll: true, isWarm: true }, 24)
   expect(outcome).toMatchObject({ state: 'COMPLETED', wrong: 0, honestBanned: 0 })

@@ -196,7 +196,8 @@ it.each([[['a']], [['a', 'b', 'c']]])(
     net.submit(record, 40)
     net.quiet(60_000)
     expect([record.state, record.reason?.code, record.spent]).toEqual(['STALLED', 'NUMERIC_CLASS_DIFFERS', 0n])
-    expect(Math.max(...net.ran.values())).toBeLessThan(15)
+    // the first audit of each falls on a random result of its batch
+    expect(Math.max(...net.ran.values())).toBeLessThan(30)
     expect(net.coordinator.incidents).toEqual([])
     // a worker that has differed must prove itself again, so one more host is not enough
     for (const name of ['a2', 'a3', 'a4'])

@@ -3,6 +3,7 @@ import type { CoordinatorEvent } from '../../../src/coordinator/events.ts'
 import type { JobRecord } from '../../../src/coordinator/job-state.ts'
 import { CHUNKS } from '../../../src/coordinator/tables.ts'
 import { appClass, newWorkerReputation } from '../../../src/verification/worker-reputation.ts'
+import { keepRegressionSeed } from '../fresh-seeds.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import { readReceipt, receiptOf } from '../receipt.ts'
@@ -12,6 +13,7 @@ const CHUNK_COUNT = 160
 
 /** Three proven workers. One is paid for a wrong result, then cheats on every task after its 21st and is detected. */
 function withPaidWrongResult(): { readonly net: SimulatedNetwork; readonly record: JobRecord } {
+  keepRegressionSeed()
   const net = new SimulatedNetwork(1, { unchecked: true })
   const record = simulatedJob(ID, { replicas: undefined }, 90_000_000_000n)
   const apps = { [appClass(record.spec.app)]: { passes: 100, at: net.now } }
@@ -118,6 +120,7 @@ describe('a worker penalized after payment', () => {
 it.each([true, false])(
   'revokes the wrong result of a departed key when a sibling key is penalized (paid: %s)',
   isPaid => {
+    keepRegressionSeed()
     const net = new SimulatedNetwork(1, { unchecked: true })
     const record = simulatedJob(ID, { replicas: undefined }, 90_000_000_000n)
     const apps = { [appClass(record.spec.app)]: { passes: 100, at: net.now } }

@@ -5,6 +5,7 @@ import { drawByHost } from '../../../src/coordinator/verification/collusion/host
 import { canRunReference } from '../../../src/coordinator/verification/local-checks.ts'
 import { appClass, newWorkerReputation } from '../../../src/verification/worker-reputation.ts'
 import { FULL } from '../../support/full.ts'
+import { keepRegressionSeed } from '../fresh-seeds.ts'
 import { disconnectWorkers, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import { SeededRandom } from '../random.ts'
@@ -151,6 +152,7 @@ describe('a trusted worker', () => {
   })
 
   it('that cheats has all results rerun that were paid during its first audit', () => {
+    keepRegressionSeed()
     const net = new SimulatedNetwork(6, { trusted: ['friend'], unchecked: true })
     net.addWorker('friend', { taskMs: 1, slots: 8, lies: true, asksForPay: true })
     // For an untrusted worker, only the last 40 would be rerun.

@@ -1,6 +1,7 @@
 import { expect, it } from 'vitest'
 import type { Job } from '../../../src/coordinator/job-state.ts'
 import { newWorkerReputation, passesOf } from '../../../src/verification/worker-reputation.ts'
+import { keepRegressionSeed } from '../fresh-seeds.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 
@@ -61,6 +62,7 @@ it('an unreadable result recalls only the sibling keys without accepted results'
 })
 
 it('a worker that evades audits through an unreadable result loses its passes', () => {
+  keepRegressionSeed()
   const net = new SimulatedNetwork(1, { unchecked: true })
   const attacker = { taskMs: 2000, garbles: true, bits: 'g', sendsMs: 50_000, network: 'one' }
   net.addWorker('liar', attacker)

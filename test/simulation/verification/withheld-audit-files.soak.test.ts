@@ -2,6 +2,7 @@ import { expect, it, vi } from 'vitest'
 import type { CoordinatorEvent } from '../../../src/coordinator/events.ts'
 import { type FileRef, resultHash } from '../../../src/model/files.ts'
 import { hostName, newWorkerReputation } from '../../../src/verification/worker-reputation.ts'
+import { keepRegressionSeed } from '../fresh-seeds.ts'
 import { proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import { fileOf, type SimulatedTask } from '../simulated-worker.ts'
@@ -156,6 +157,7 @@ it('withholding audited files gets no wrong results into concurrent jobs', () =>
 })
 
 it('accepts no wrong results while the deciding reference run is slow', () => {
+  keepRegressionSeed()
   // with this seed, the first audit goes to a volunteer, whose result differs
   expect(acceptedWrongResults(1, 90, {}, isReferenceRun, '1')).toEqual([])
 })
@@ -178,6 +180,7 @@ it('a verifier that disagrees and withholds its files blocks no batch of the aud
 })
 
 it('an accomplice withholding a third result does not release the batches of the attacker', () => {
+  keepRegressionSeed()
   const net = new SimulatedNetwork(1, { unchecked: true, platforms: [] })
   const lies = ({ ran, epoch }: SimulatedTask) => epoch === 1 && (ran < 7 || ran % 5 === 0)
   net.addWorker('liar', { taskMs: 4000, slots: 1, lies, coalition: 'x', network: 'one' })

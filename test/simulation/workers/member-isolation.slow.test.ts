@@ -9,6 +9,7 @@ import {
   withHostPenalty
 } from '../../../src/verification/worker-reputation.ts'
 import { unfairTo } from '../../../src/worker/verification/coordinator-fairness.ts'
+import { keepRegressionSeed } from '../fresh-seeds.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 
@@ -101,6 +102,7 @@ describe('strikes from the result checker of a member', () => {
   })
 
   it('cause no revocations when a different worker is penalized later', () => {
+    keepRegressionSeed()
     const net = withMember()
     const record = strikeDuringJob(net)
     const { chunks = [] } = net.coordinator.jobs.get(ID) ?? {}
