@@ -1,20 +1,20 @@
-import { afterAll, expect, it, onTestFinished, vi } from 'vitest'
+import fs from 'node:fs'
+import { syncBuiltinESMExports } from 'node:module'
+import { beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import { DISK_CHECK_INTERVAL_BYTES, RESERVE_BYTES } from '../../../src/fs/disk-reserve.ts'
 import { localNetwork } from '../../support/network.ts'
 
-// Test files share a module cache, so keep the mocks out of it.
-vi.hoisted(() => vi.resetModules())
-afterAll(() => void vi.resetModules())
+const disk: { free?: number; files?: number } = {}
+const { statfsSync } = fs
 
-const disk = vi.hoisted((): { free?: number; files?: number } => ({}))
-vi.mock(import('node:fs/promises'), async original => {
-  const fs = await original()
-  const statfs = async (dir: string) => ({
-    ...(await fs.statfs(dir)),
-    ...(disk.free === undefined ? {} : { bsize: 1, bavail: disk.free }),
-    ...(disk.files === undefined ? {} : { files: 1_000_000, ffree: disk.files })
+beforeEach(() => {
+  vi.spyOn(fs, 'statfsSync').mockImplementation(dir => {
+    const stats = statfsSync(dir)
+    if (disk.free !== undefined) Object.assign(stats, { bsize: 1, bavail: disk.free })
+    if (disk.files !== undefined) Object.assign(stats, { files: 1_000_000, ffree: disk.files })
+    return stats
   })
-  return { ...fs, statfs: statfs as typeof fs.statfs }
+  syncBuiltinESMExports()
 })
 
 it.each([
