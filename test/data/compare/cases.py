@@ -142,7 +142,11 @@ def media(change):
     raw = "-f rawvideo -pix_fmt rgb24 -s 128x"
     encode(raw + "96", frames.astype("u1").tobytes(), ["v.mp4", "v.mkv"], threads)
     encode(raw + str(len(image)), image.astype("u1").tobytes(), ["i.png", "i.jpg", "i.webp", "i.tif"], [])
-    encode("-f s16le -ar 48000", sound.astype("i2").tobytes(), ["s.wav", "s.flac", "s.mp3", "s.opus", "s.m4a"], [])
+    samples = sound.astype("i2").tobytes()
+    encode("-f s16le -ar 48000", samples, ["s.wav", "s.flac", "s.mp3", "s.opus"], [])
+    # With its defaults, this encoder turns the noise into a loud difference for some seeds.
+    steady = ["-b:a", "256k", "-aac_coder", "fast", "-aac_pns", "0", "-aac_tns", "0"]
+    encode("-f s16le -ar 48000", samples, ["s.m4a"], steady)
     return {path.name: path.read_bytes() for path in directory.iterdir()}
 
 

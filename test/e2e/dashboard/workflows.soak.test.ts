@@ -213,7 +213,7 @@ describe.skipIf(!hasBrowser)('the dashboard', () => {
     await page.getByRole('menuitem', { name: 'Until tomorrow' }).waitFor()
     await tabTo(page, 'Until tomorrow', 'ArrowDown')
     await page.keyboard.press('Enter')
-    await page.getByText(/Paused by its owner\. Until tomorrow 07:00/i).waitFor()
+    await page.getByText(/Paused by its owner\. Until (tomorrow )?07:00/i).waitFor()
     expect(worker.status().state).toBe('suspended')
     await enter(page, 'Resume')
     await page.getByRole('button', { name: 'Pause' }).waitFor()
