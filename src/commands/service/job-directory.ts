@@ -47,7 +47,7 @@ export class JobScratch {
   /** why a blob is incomplete */
   readonly #brokenBlobs = new Map<string, string>()
   #savedProgress = ''
-  #isDurable = false
+  #isLogDurable = false
 
   static canReopen(path: string): boolean {
     return existsSync(join(path, IDENTITY))
@@ -67,9 +67,9 @@ export class JobScratch {
     mkdirSync(path, { recursive: true, mode: 0o700 })
     if (!isResumable) return
     this.key = randomUUID()
-    // checkpoints outlast a power cut only together with this file
-    const flush = spec.checkpoint !== undefined
-    writeFileSync(join(path, IDENTITY), JSON.stringify({ specDigest, key: this.key }), { flush })
+    // After a power cut, only this file shows that no command has connected unless the log of starts says so.
+    writeFileSync(join(path, IDENTITY), JSON.stringify({ specDigest, key: this.key }), { flush: true })
+    syncPathsNow([path, dirname(path), dirname(dirname(path))])
   }
 
   /** The job cannot be reopened after this. */
@@ -115,8 +115,8 @@ export class JobScratch {
     if (lines.length === 0 || this.key === undefined) return
     // The first newline ends a line that a power cut has torn.
     appendFileSync(join(this.path, STARTS), `\n${lines.join('')}`, { flush: true })
-    if (!this.#isDurable) syncPathsNow([join(this.path, IDENTITY), this.path, dirname(this.path)])
-    this.#isDurable = true
+    if (!this.#isLogDurable) syncPathsNow([this.path])
+    this.#isLogDurable = true
   }
 
   /** The saved progress, in which each machine also holds the commands of `recordStarts`. */
