@@ -26,6 +26,7 @@ interface Feature {
   readonly settings: readonly string[]
   readonly runtimes: readonly Runtime[]
   readonly config: () => object
+  readonly determinism?: 'none'
   /** sets `out` */
   readonly python: string
   /** the body of a WASI command that ends by calling `$out` */
@@ -77,6 +78,8 @@ const FEATURES: readonly Feature[] = [
     settings: ['warm'],
     runtimes: NATIVE,
     config: () => ({ warm: true }),
+    // a check would find the counter, and run the job cold
+    determinism: 'none',
     python: `from nightshift_warm import serve
 seen = []
 def handle():
@@ -138,8 +141,10 @@ const wasiApp = (body: string): string => `(module
   (func (export "_start") ${body}))`
 
 it('has a row for every setting of platform_config', () => {
-  const settings = Object.keys(ManifestSchema.properties.platform_config.properties).filter(name => name !== 'rules')
-  expect(FEATURES.flatMap(feature => feature.settings).sort()).toEqual(settings.sort())
+  const settings = Object.keys(ManifestSchema.properties.platform_config.properties)
+  // safe-defaults.slow.test.ts has the first, and the second is only refused
+  const elsewhere = ['allow_int32', 'rules']
+  expect([...FEATURES.flatMap(feature => feature.settings), ...elsewhere].sort()).toEqual(settings.sort())
 })
 
 const canRun = HAS_PODMAN && !NO_PYTHON && !NO_REGISTRY && (await whyNoNetworks()) === undefined
@@ -194,6 +199,7 @@ describe.runIf(canRun)('platform_config', () => {
       name,
       version: '1.0',
       entrypoint,
+      determinism: feature.determinism,
       platform: isContainer ? 'docker' : runtime,
       platform_config: { ...(isContainer ? { container: 'team/python:1' } : {}), ...feature.config() }
     }

@@ -103,7 +103,10 @@ describe.runIf(await canBrowse('chromium'))("what a lab's page tells its volunte
   it("labels a member's job, and refuses it on request, as a Linux machine does", async () => {
     const member = await lab.addVolunteer()
     const status = async () => await lab.json<ServedWorkerStatus>('status', member)
-    await lab.run('picture', ['5'], '--replicas 2')
+    // while the new machine prepares its Python, the coordinator takes over its overdue run
+    const hasDelivered = async (): Promise<boolean> =>
+      (await lab.workers()).some(({ name, accepted }) => name === member && accepted > 0)
+    await until(async () => await lab.run('picture', ['5'], '--replicas 2').then(hasDelivered), WAIT_MS)
     const preview = await lab.machines.output(
       `api=.local/share/nightshift/worker/api.json
       curl -sH "Authorization: $(jq -r .token $api)" "$(jq -r .url $api)/v1/owner/preview"`,

@@ -28,8 +28,9 @@ async function succeed(script: string) {
 }
 
 /** Runs a line on the other machine, and under GNU parallel. */
-async function compare(line: string) {
-  const [actual, expected] = [await succeed(`nightshift map ${line}`), await succeed(`parallel --will-cite -k ${line}`)]
+async function compare(line: string, mapOptions = '') {
+  const actual = await succeed(`nightshift map ${mapOptions} ${line}`)
+  const expected = await succeed(`parallel --will-cite -k ${line}`)
   expect(actual.stdout).toBe(expected.stdout)
   return actual
 }
@@ -93,7 +94,7 @@ describe.runIf(IS_ROOT)('data on its way to another machine', () => {
     await succeed(`mkdir parts; head -c 24M large | split -b 6M -d - parts/
       echo 'cksum $1; [ $1 = parts/00 ] || until [ -e ~/go ]; do sleep .2; done' >wait.sh`)
     const before = await machines.internet.received('desktop')
-    const running = compare('-j2 sh wait.sh ::: parts/*')
+    const running = compare('-j2 sh wait.sh ::: parts/*', '--share all')
     await until(async () => (await machines.internet.received('desktop')) - before > 24 * MIB)
     await machines.output('touch go')
     await running

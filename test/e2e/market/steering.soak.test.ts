@@ -77,6 +77,8 @@ it('takes a paid job through every setback by its printed remedies, and repeats 
     WAIT_MS
   )
   expect(await json(describe)).toMatchObject({ state: 'STALLED', reason: { code: 'JOB_PAUSED' }, executions })
+  // On a busy machine the chunks take longer, and would exhaust the suggested budget too.
+  await shell(`nightshift job update ${id} ${DATA} --budget 1`)
   await shell(resume)
 
   // a chunk times out
@@ -110,7 +112,8 @@ it('takes a paid job through every setback by its printed remedies, and repeats 
   expect(clean.split('\n')).toEqual(expect.arrayContaining(partial))
 
   const first = await json<JobView>(describe)
-  expect(first.history?.map(({ action }) => action)).toEqual(['pause', 'update', 'resume', 'retry', 'abort', 'retry'])
+  const actions = ['pause', 'update', 'update', 'resume', 'retry', 'abort', 'retry']
+  expect(first.history?.map(({ action }) => action)).toEqual(actions)
   expect(Number(first.cost)).toBeGreaterThan(0)
   const receipt = suggested(await shell(`nightshift job get ${id} ${DATA}`, 3), 'receipt verify')
   expect(await shell(receipt)).toContain('taskTimeout 3 → 60')
