@@ -16,7 +16,7 @@ const {
 process.env['NIGHTSHIFT_SEED'] = String(TEST_SEED)
 if (SOAK) {
   process.env['NIGHTSHIFT_SEED_OFFSET'] = String(TEST_SEED - 1)
-  console.log(`NIGHTSHIFT_SEED=${TEST_SEED} replays this run`)
+  process.stdout.write(`NIGHTSHIFT_SEED=${TEST_SEED} replays this run\n`)
 }
 
 const isResumable = progress !== undefined && stage !== undefined

@@ -18,8 +18,8 @@ export type ResultFileRef = FileRef & { readonly changed?: true }
 
 // shared schema fields
 
-/** hex */
 export const BLOB_KEY = /^[0-9a-f]{64}$/
+/** hex */
 export const Sha256 = Type.String({ pattern: BLOB_KEY.source })
 export const PeerId = Type.String({ minLength: 1, maxLength: 128 })
 export const Count = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER })

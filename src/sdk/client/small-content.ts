@@ -65,7 +65,10 @@ export class BatchedDownloads {
 
   async *#readAlone(file: BlobRef, start: number, signal: AbortSignal | undefined): AsyncGenerator<Uint8Array> {
     await using stored = await openLocalContent(this.#client, file.sha256)
-    if (stored === undefined) return yield* await this.#client.download(file, start, signal)
+    if (stored === undefined) {
+      yield* await this.#client.download(file, start, signal)
+      return
+    }
     for await (const part of readInTurns(stored, { start, end: file.size })) {
       signal?.throwIfAborted()
       yield part
