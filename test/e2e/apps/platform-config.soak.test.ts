@@ -26,13 +26,13 @@ interface Feature {
   readonly settings: readonly string[]
   readonly runtimes: readonly Runtime[]
   readonly config: () => object
-  readonly determinism?: 'none'
   /** sets `out` */
   readonly python: string
   /** the body of a WASI command that ends by calling `$out` */
   readonly wat?: string
   /** default: one */
   readonly chunks?: number
+  readonly isInLog?: true
   readonly expected: RegExp
 }
 
@@ -78,15 +78,16 @@ const FEATURES: readonly Feature[] = [
     settings: ['warm'],
     runtimes: NATIVE,
     config: () => ({ warm: true }),
-    // a check would find the counter, and run the job cold
-    determinism: 'none',
     python: `from nightshift_warm import serve
 seen = []
 def handle():
     seen.append(1)
-    write(f"chunk {len(seen)} of this process")
+    print(f"chunk {len(seen)} of this process", flush=True)
+    write("the same")
 serve(handle)`,
-    chunks: 2,
+    chunks: 4,
+    // in the results, a check would find the counter and run the job cold
+    isInLog: true,
     expected: /chunk 2 of/
   },
   {
@@ -199,7 +200,6 @@ describe.runIf(canRun)('platform_config', () => {
       name,
       version: '1.0',
       entrypoint,
-      determinism: feature.determinism,
       platform: isContainer ? 'docker' : runtime,
       platform_config: { ...(isContainer ? { container: 'team/python:1' } : {}), ...feature.config() }
     }
@@ -212,8 +212,8 @@ describe.runIf(canRun)('platform_config', () => {
     const out = await machines.output(
       `cp -r ${dir} .; seq ${feature.chunks ?? 1} > input
       NIGHTSHIFT_TRUSTED_FOLDERS=$PWD/${name} nightshift job run --app ./${name} --input input --out ${name}.out --overwrite \\
-        --partitioner lines --param partitioner.count=1 --timeout 200 >&2
-      cat ${name}.out/out*`,
+        --partitioner lines --param partitioner.count=1 --timeout 200 --output json >job.json
+      ${feature.isInLog ? 'nightshift job logs $(jq -r .id job.json)' : `cat ${name}.out/out*`}`,
       as
     )
     expect(out).toMatch(feature.expected)
