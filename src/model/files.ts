@@ -18,6 +18,7 @@ export type ResultFileRef = FileRef & { readonly changed?: true }
 
 // shared schema fields
 
+/** Blobs are keyed by their hex SHA-256. */
 export const BLOB_KEY = /^[0-9a-f]{64}$/
 /** hex */
 export const Sha256 = Type.String({ pattern: BLOB_KEY.source })

@@ -2,8 +2,6 @@ import { BLOB_KEY } from '../model/files.ts'
 import { Database, type ShortageOptions } from './database.ts'
 import { accessError, type Compactable, GroupCommit, openLevel, writeBatch } from './leveldb.ts'
 
-/** Blobs are keyed by their hex SHA-256. */
-
 /**
  * Compaction rewrites everything, so it waits until deletions reach both this size and this fraction of the database.
  */

@@ -1,4 +1,3 @@
-import { createHash } from 'node:crypto'
 import { readRemoteFile } from '../../../data/sources/remote-stores.ts'
 import {
   bareVersion,
@@ -12,6 +11,7 @@ import { type ErrorCode, NightshiftError } from '../../../model/errors.ts'
 import type { JobRecord } from '../../job-state.ts'
 import { reuseCommand } from '../../remedies.ts'
 import type { StorageIo } from '../storage-io.ts'
+import { withHashCheck } from '../../../util/verified-content.ts'
 
 export interface OpenedBucket {
   readonly store: RemoteStore
@@ -73,15 +73,8 @@ export async function* readUnchanged(
   sha256: string,
   signal: AbortSignal
 ): AsyncGenerator<Uint8Array> {
-  const hash = createHash('sha256')
-  let last: Uint8Array | undefined
-  for await (const part of readVersion(record, bucket, object, signal)) {
-    if (last !== undefined) yield last
-    hash.update(part)
-    last = part
-  }
-  if (hash.digest('hex') !== sha256) throw changedObject(record, bucket, object)
-  if (last !== undefined) yield last
+  const parts = readVersion(record, bucket, object, signal)
+  yield* withHashCheck(parts, sha256, () => changedObject(record, bucket, object))
 }
 
 export const changedObject = (
