@@ -2,6 +2,9 @@
 // rate, or say that it needs its own seed.
 import { expect, onTestFinished, vi } from 'vitest'
 
+/** Without it, a test can expect the exact outcome of its own seed. */
+export const HAS_FRESH_SEED = Number(process.env['NIGHTSHIFT_SEED_OFFSET'] ?? 0) !== 0
+
 /** Call in a test that replays a former fault, and reaches it only through the draws of its own seed. */
 export function keepRegressionSeed(): void {
   vi.stubEnv('NIGHTSHIFT_SEED_OFFSET', '0')

@@ -213,7 +213,8 @@ describe.skipIf(!hasBrowser)('the dashboard', () => {
     await page.getByRole('menuitem', { name: 'Until tomorrow' }).waitFor()
     await tabTo(page, 'Until tomorrow', 'ArrowDown')
     await page.keyboard.press('Enter')
-    await page.getByText(/Paused by its owner\. Until (tomorrow )?07:00/i).waitFor()
+    const morning = new Date().getHours() < 7 ? '07:00' : 'tomorrow 07:00'
+    await page.getByText(`Paused by its owner. Until ${morning}`).waitFor()
     expect(worker.status().state).toBe('suspended')
     await enter(page, 'Resume')
     await page.getByRole('button', { name: 'Pause' }).waitFor()

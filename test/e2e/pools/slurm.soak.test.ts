@@ -91,7 +91,7 @@ describe('a Slurm pool', () => {
     expect(await map.ended).toMatchObject({ code: 0 })
     expect(await slurm.output('cat project/*.out')).toBe([1, 4, 9, 16, 25, 36].map(n => `${n} compute`).join('\n'))
     await expect.poll(async () => await slurm.queue(), PATIENCE).toEqual([otherJob])
-    await expect.poll(async () => await api('machines'), PATIENCE).toMatchObject({ machines: [] })
+    await expect.poll(async () => await api('machines'), PATIENCE).toEqual({ machines: [], refused: 0 })
   })
 
   it('serves a Python executor from a venv inside the project', async () => {

@@ -3,7 +3,7 @@ import { revealedAttempts } from '../../../src/coordinator/attempt.ts'
 import type { Chunk, Job } from '../../../src/coordinator/job-state.ts'
 import { drawVerifier } from '../../../src/coordinator/verification/collusion/check-draws.ts'
 import { Turn } from '../../../src/coordinator/turn.ts'
-import { expectRateAtMost, keepRegressionSeed } from '../fresh-seeds.ts'
+import { expectRateAtMost, HAS_FRESH_SEED, keepRegressionSeed } from '../fresh-seeds.ts'
 import { disconnectWorkers, proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import type { WorkerBehaviour } from '../simulated-worker.ts'
@@ -43,6 +43,9 @@ const FIRST_DRAW = 2 / 9
 
 it.each([0, 1])('keeping all but %i honest hosts busy does not improve the odds of colluders', free => {
   expectRateAtMost(FIRST_DRAW, 80, seed => endsWrong(seed, free))
+  keepRegressionSeed()
+  const seeds = Array.from({ length: 30 }, (_, i) => i + 1)
+  expect(seeds.filter(seed => endsWrong(seed, free)).length).toBeLessThanOrEqual(9)
 })
 
 /** After an outage, the colluders reconnect first. */
@@ -88,6 +91,7 @@ it('honest jobs that compete for hosts cause no extra runs', () => {
   for (const record of records) net.submit(record, 100)
   net.run(200_000, () => records.every(({ endedAt }) => endedAt !== undefined))
   // each host's first batch has an audit, and some of the second ones do
+  if (!HAS_FRESH_SEED) expect(records.map(({ executions }) => executions)).toEqual([113, 113, 115])
   for (const { executions } of records) expect(executions).toBeLessThanOrEqual(120)
   expect(records.map(({ state }) => state)).toEqual(['COMPLETED', 'COMPLETED', 'COMPLETED'])
 })
@@ -176,6 +180,9 @@ it.each([
 ] as const)('colluders get at most two draws when hosts without a lease are busy with %s', (busyWith, free) => {
   // One of the first two draws selects an accomplice in 5 of 12 jobs.
   expectRateAtMost(5 / 12, 80, seed => isFinalForgeryAccepted(seed, free, busyWith))
+  keepRegressionSeed()
+  const seeds = Array.from({ length: 24 }, (_, i) => i + 1)
+  expect(seeds.filter(seed => isFinalForgeryAccepted(seed, free, busyWith)).length).toBeLessThanOrEqual(10)
 })
 
 it('finishing only a run that predates the check does not count as delivering', () => {

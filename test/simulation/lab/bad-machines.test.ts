@@ -3,7 +3,7 @@ import { findJob } from '../../../src/coordinator/jobs.ts'
 import { viewJob } from '../../../src/coordinator/reports/views.ts'
 import { workerStatus } from '../../../src/worker/reports.ts'
 import { SOAK } from '../../support/full.ts'
-import { expectRateAtMost } from '../fresh-seeds.ts'
+import { expectRateAtMost, keepRegressionSeed } from '../fresh-seeds.ts'
 import type { SimulatedNetwork, SimulatedRun } from '../network.ts'
 import { labJob, labNetwork } from './costs.ts'
 import { addVolunteer, alike, HOUR, JOB, MINUTE, provenPool, storedChunks } from './pool.ts'
@@ -40,15 +40,23 @@ it.each([1, 2])('names and gives up a chunk that takes down several machines (se
   expect(down.length).toBeLessThanOrEqual(6)
 })
 
-it('seldom blames a chunk where machines often go down by themselves', () => {
-  expectRateAtMost(0.1, SOAK ? 40 : 2, seed => {
-    const { record, down } = withCrashes((_, { random }) => random.fraction() < 0.4, seed)
-    expect(down.length).toBeGreaterThan(15)
-    expect(record.state).toBe('COMPLETED')
-    expect(record.failed).toBeLessThanOrEqual(SOAK ? 3 : 0)
-    return record.failed > 0
-  })
+it.each([1, 2])('blames no chunk where machines often go down by themselves (seed %i)', seed => {
+  keepRegressionSeed()
+  const { record, down } = withCrashes((_, { random }) => random.fraction() < 0.4, seed)
+  expect(down.length).toBeGreaterThan(20)
+  expect(record).toMatchObject({ state: 'COMPLETED', verified: 60, failed: 0 })
 })
+
+if (SOAK)
+  it('seldom blames a chunk there with other seeds', () => {
+    expectRateAtMost(0.1, 40, seed => {
+      const { record, down } = withCrashes((_, { random }) => random.fraction() < 0.4, seed)
+      expect(down.length).toBeGreaterThan(15)
+      expect(record.state).toBe('COMPLETED')
+      expect(record.failed).toBeLessThanOrEqual(3)
+      return record.failed > 0
+    })
+  })
 
 it('moves a chunk that waits behind a long one to an idle worker', () => {
   const network = labNetwork(1, 200, { trusted: ['slow', 'idle'] })

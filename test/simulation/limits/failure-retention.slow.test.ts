@@ -5,6 +5,7 @@ import { CHUNKS } from '../../../src/coordinator/tables.ts'
 import { Turn } from '../../../src/coordinator/turn.ts'
 import type { Message, Offer } from '../../../src/protocol/control.ts'
 import { SAMPLES } from '../../network/support/samples.ts'
+import { HAS_FRESH_SEED } from '../fresh-seeds.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 
@@ -48,7 +49,9 @@ it('keeps all chunk errors but the first only in the database', () => {
   expect(chunks.filter(({ error }) => error !== undefined)).toEqual([])
   const stored = net.written().flatMap(({ key, value = '' }) => (key.startsWith('chunk/') ? CHUNKS.decode(value) : []))
   // the job gave up the others before their second try
-  const retried = stored.find(({ index, attempts }) => index > 0 && attempts.length === 2)
+  const retried = stored.find(
+    ({ index, attempts }) => (HAS_FRESH_SEED ? index > 0 : index === 2) && attempts.length === 2
+  )
   expect(retried).toMatchObject({ error: { message: `APP_FAILED: ${LONG}` } })
 })
 

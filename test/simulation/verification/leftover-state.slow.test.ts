@@ -4,7 +4,7 @@ import type { Manifest } from '../../../src/model/block.ts'
 import type { JobSpec } from '../../../src/model/job.ts'
 import { faultsOf } from '../../../src/verification/coordinator-reputation.ts'
 import { recordOf } from '../../../src/worker/billing/accounts.ts'
-import { keepRegressionSeed } from '../fresh-seeds.ts'
+import { HAS_FRESH_SEED, keepRegressionSeed } from '../fresh-seeds.ts'
 import { proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork, type SimulatedRun } from '../network.ts'
 import { readReceipt, receiptOf } from '../receipt.ts'
@@ -59,7 +59,8 @@ function run({ honest = 3, others = {}, config, manifest, areProven, chunks = 20
   expect(net.coordinator.incidents.filter(({ worker }) => names.includes(worker))).toEqual([])
   const coldRuns = runs.filter(({ worker, isWarm }) => names.includes(worker) && !isWarm)
   const hasOpenClaims = options.mayLeaveClaims === true && record.leftoverState?.isProved === false
-  expect(unpaidResults(net, names)).toBeLessThanOrEqual(hasOpenClaims ? chunks / 4 : 0)
+  if (hasOpenClaims) expect(unpaidResults(net, names)).toBeLessThanOrEqual(chunks / 4)
+  else expect(unpaidResults(net, names)).toBe(0)
   return { net, record, names, coldRuns }
 }
 
@@ -102,7 +103,7 @@ describe.each(Object.entries(LEFTOVERS))('an app whose results depend on %s', (_
     ['two new volunteers', { honest: 2, config: { replicas: 2 } }],
     ['four new volunteers', { honest: 4, config: EVERY_RESULT }],
     ['ten new volunteers', { honest: 10, config: EVERY_RESULT }],
-    ['ten sampled volunteers', { honest: 10, areProven: true, chunks: 120, mayLeaveClaims: true }]
+    ['ten sampled volunteers', { honest: 10, areProven: true, chunks: 120, mayLeaveClaims: HAS_FRESH_SEED }]
   ])('gives the cold results where the coordinator cannot run it: %s', (_, scenario) => {
     const { record } = run({ ...scenario, leftover, platforms: NO_REFERENCE })
     expect(record).toMatchObject({ leftoverState: {}, strikes: 0 })

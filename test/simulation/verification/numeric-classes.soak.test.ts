@@ -4,6 +4,7 @@ import { reason } from '../../../src/model/reasons.ts'
 import { appClass, newWorkerReputation } from '../../../src/verification/worker-reputation.ts'
 import { unfairTo } from '../../../src/worker/verification/coordinator-fairness.ts'
 import { disconnectWorkers, proveAll, simulatedJob } from '../jobs.ts'
+import { HAS_FRESH_SEED } from '../fresh-seeds.ts'
 import { SimulatedNetwork } from '../network.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
@@ -197,7 +198,7 @@ it.each([[['a']], [['a', 'b', 'c']]])(
     net.quiet(60_000)
     expect([record.state, record.reason?.code, record.spent]).toEqual(['STALLED', 'NUMERIC_CLASS_DIFFERS', 0n])
     // the first audit of each falls on a random result of its batch
-    expect(Math.max(...net.ran.values())).toBeLessThan(30)
+    expect(Math.max(...net.ran.values())).toBeLessThan(HAS_FRESH_SEED ? 30 : 15)
     expect(net.coordinator.incidents).toEqual([])
     // a worker that has differed must prove itself again, so one more host is not enough
     for (const name of ['a2', 'a3', 'a4'])
