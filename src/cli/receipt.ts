@@ -86,8 +86,10 @@ async function verify(file: string, command: VerifyCommand): Promise<number> {
     if (!ok) return problemLines(file, problems)
     if (worker?.statement !== undefined) return workerLines(file, worker, worker.statement)
     if (job?.statement === undefined) return []
-    const notes = isCommandRecipe(recipe) ? [UNVERIFIED] : revisionLines(JSON.parse(recipe) as JobRecipe)
-    return [...jobLines(file, command.outputs, job, job.statement, rerun), ...notes]
+    const spec = isCommandRecipe(recipe) ? undefined : (JSON.parse(recipe) as JobRecipe)
+    const notes = spec === undefined ? [UNVERIFIED] : revisionLines(spec)
+    const level = confidenceText(job, job.statement, spec)
+    return [...jobLines(file, command.outputs, job, job.statement, level, rerun), ...notes]
   }
   printResult(command.output, { ...summary, statement, attestations, rerun, unverified }, ...lines())
   return ok ? EXIT.done : EXIT.verification
@@ -112,17 +114,22 @@ function workerLines(file: string, { works }: WorkerReceiptCheck, statement: Wor
   ]
 }
 
+function confidenceText({ apps }: JobReceiptCheck, { confidence }: JobStatement, spec: JobRecipe | undefined): string {
+  if (apps.some(app => app.isPlausibilityOnly === true)) return 'none: results are only plausible'
+  const achieved = `${confidence.achieved ?? 'none'} % in the long run`
+  if (spec?.config.replicas !== undefined) return `${achieved}, ${spec.config.replicas} must agree`
+  return spec?.config.confidence === undefined ? achieved : `${achieved}, ${confidence.asked} % asked for`
+}
+
 function jobLines(
   file: string,
   outputs: string | undefined,
   { attestations, apps, decidedBy, reusedFrom }: JobReceiptCheck,
   statement: JobStatement,
+  level: string,
   rerun: Rerun | undefined
 ): string[] {
-  const { confidence, checks } = statement
-  const level = apps.some(app => app.isPlausibilityOnly === true)
-    ? 'none: results are only plausible'
-    : `${confidence.achieved ?? 'none'} % in the long run, ${confidence.asked} % asked for`
+  const { checks } = statement
   const paidWorkers = statement.workers.filter(({ paid }) => paid !== '0').length
   const appText = ({ name, appHash }: (typeof apps)[number], place: number): string =>
     `${counted(decidedBy[place] ?? 0, 'chunk')} by ${name} (${appHash.slice(0, 12)})`

@@ -119,6 +119,8 @@ describe('receipts of real nodes', () => {
     expect(described.stdout).toMatch(/confidence +9\d\.\d+ % in the long run, every untrusted result is checked/)
     expect(described.stdout).toMatch(/wrong +\S+: \d+ wrong results?, [1-9]\d* with evidence/)
     expect(described.stdout).toMatch(/receipt +[0-9a-f]{64}/)
+    // the job has no --confidence
+    expect((await nightshift('receipt', 'verify', receipt)).stdout).toMatch(/confidence +9\d\.\d+ % in the long run;/)
 
     const text = await readFile(join(dir, receipt), 'utf8')
     await writeFile(join(dir, 'tampered.json'), text.replace(/("chunk":5,.*?"paid":")\d+/, '$19'))
