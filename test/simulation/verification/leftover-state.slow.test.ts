@@ -4,7 +4,7 @@ import type { Manifest } from '../../../src/model/block.ts'
 import type { JobSpec } from '../../../src/model/job.ts'
 import { faultsOf } from '../../../src/verification/coordinator-reputation.ts'
 import { recordOf } from '../../../src/worker/billing/accounts.ts'
-import { HAS_FRESH_SEED, keepRegressionSeed } from '../fresh-seeds.ts'
+import { keepRegressionSeed } from '../fresh-seeds.ts'
 import { proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork, type SimulatedRun } from '../network.ts'
 import { readReceipt, receiptOf } from '../receipt.ts'
@@ -38,8 +38,6 @@ interface Scenario {
   readonly chunks?: number
   readonly leftover?: Leftover | undefined
   readonly erratic?: () => boolean
-  /** if the state is not proved, claims are paid only in part */
-  readonly mayLeaveClaims?: boolean
 }
 
 function run({ honest = 3, others = {}, config, manifest, areProven, chunks = 20, ...options }: Scenario, seed = 1) {
@@ -58,9 +56,7 @@ function run({ honest = 3, others = {}, config, manifest, areProven, chunks = 20
   expect([record.state, net.wrong(ID)]).toEqual(['COMPLETED', []])
   expect(net.coordinator.incidents.filter(({ worker }) => names.includes(worker))).toEqual([])
   const coldRuns = runs.filter(({ worker, isWarm }) => names.includes(worker) && !isWarm)
-  const hasOpenClaims = options.mayLeaveClaims === true && record.leftoverState?.isProved === false
-  if (hasOpenClaims) expect(unpaidResults(net, names)).toBeLessThanOrEqual(chunks / 4)
-  else expect(unpaidResults(net, names)).toBe(0)
+  expect(unpaidResults(net, names)).toBe(0)
   return { net, record, names, coldRuns }
 }
 
@@ -103,11 +99,18 @@ describe.each(Object.entries(LEFTOVERS))('an app whose results depend on %s', (_
     ['two new volunteers', { honest: 2, config: { replicas: 2 } }],
     ['four new volunteers', { honest: 4, config: EVERY_RESULT }],
     ['ten new volunteers', { honest: 10, config: EVERY_RESULT }],
-    ['ten sampled volunteers', { honest: 10, areProven: true, chunks: 120, mayLeaveClaims: HAS_FRESH_SEED }]
+    ['ten sampled volunteers', { honest: 10, areProven: true, chunks: 120 }]
   ])('gives the cold results where the coordinator cannot run it: %s', (_, scenario) => {
     const { record } = run({ ...scenario, leftover, platforms: NO_REFERENCE })
     expect(record).toMatchObject({ leftoverState: {}, strikes: 0 })
   })
+})
+
+// With these seeds, most hosts' warm results are paid before the job goes cold.
+it.each([3, 4])('takes revoked results for proof of state, and pays all claims: seed %i', seed => {
+  keepRegressionSeed()
+  const pool = { honest: 10, areProven: true, chunks: 120, platforms: NO_REFERENCE }
+  expect(run({ ...pool, leftover: LEFTOVERS['a flag'] }, seed).record.leftoverState).toMatchObject({ isProved: true })
 })
 
 describe('state that shows only after more chunks than are replayed', () => {

@@ -38,6 +38,7 @@ import { askForReveal, askForReveals } from './reveal-requests.ts'
 import { undoDecision } from './unpaid-results.ts'
 import {
   goCold,
+  judgeRevokedResults,
   judgeWithdrawnResults,
   noteBlamedState,
   noteDoubtedWarmResult,
@@ -165,6 +166,7 @@ function acceptValue(turn: Turn, job: Job, chunk: Chunk, plan: PlanOf<'accept'>)
   for (const { attempt, fault } of plan.wrong) rejectWrongResult(turn, { job, chunk, attempt }, plan.value, fault)
   noteWrongResults(turn, job, chunk, plan.wrong, plan.value)
   if (chunk.runsCold === true) judgeWithdrawnResults(turn, job, chunk, plan.value)
+  judgeRevokedResults(turn, job, chunk, plan.value)
   chunk.value = plan.value
   chunk.risk = plan.risk
   setChunkState(job, chunk, 'VERIFIED')

@@ -3,6 +3,7 @@ import { reason } from '../../../model/reasons.ts'
 import {
   attemptsIn,
   hostOf,
+  isPaid,
   openAttempts,
   resultsDiffer,
   type RevealedAttempt,
@@ -22,7 +23,7 @@ import type { WarmPlan } from './cold-checks.ts'
 import { doubtPaidResults } from './paid-results.ts'
 import { undoDecision } from './unpaid-results.ts'
 import { payRightResult, payWarmClaims, recordWarmClaim } from '../../billing/warm-claims.ts'
-import { comparesBytes, provedNondeterministic } from '../comparability.ts'
+import { comparesBytes, isComparable, provedNondeterministic } from '../comparability.ts'
 import { mayStemFromState } from './repeat-runs.ts'
 
 const WITHDRAWN = reason('NOT_DETERMINISTIC', 'it came from a warm process, and the chunk needs a cold run')
@@ -67,11 +68,11 @@ export function withdrawWarmResults(turn: Turn, job: Job, chunk: Chunk, attempts
   requeue(turn, job, chunk)
 }
 
-function withdraw(turn: Turn, found: AttemptContext<RevealedAttempt>, isPaid: boolean): void {
+function withdraw(turn: Turn, found: AttemptContext<RevealedAttempt>, paysNow: boolean): void {
   const { job, attempt } = found
   if (attempt.worker !== turn.state.self) earnLeases(job, attempt.worker, LEASES_PER_RESULT)
-  if (!isPaid) recordWarmClaim(turn, found)
-  if (attempt.worker === turn.state.self || !isPaid) return endAttempt(turn, found, 'RECALLED', WITHDRAWN)
+  if (!paysNow) recordWarmClaim(turn, found)
+  if (attempt.worker === turn.state.self || !paysNow) return endAttempt(turn, found, 'RECALLED', WITHDRAWN)
   payAndRevoke(turn, found, WITHDRAWN)
   notifyAccepted(turn, found)
   const batch = job.live.batches.get(attempt.commitment?.batch?.id ?? '')
@@ -131,6 +132,15 @@ export function judgeWithdrawnResults(turn: Turn, job: Job, chunk: Chunk, accept
     // Only its hash is left. Under a comparator that differs by mere rounding, which must not get forgers paid.
     else if (comparesBytes(job)) noteBlamedState(turn, found)
     else noteDoubtedWarmResult(turn, found)
+  }
+}
+
+/** Warm results that were paid and then computed again may hold the proof that the other hosts' claims lack. */
+export function judgeRevokedResults(turn: Turn, job: Job, chunk: Chunk, accepted: string): void {
+  if (job.record.leftoverState?.isProved !== false || provedNondeterministic(job) || !comparesBytes(job)) return
+  for (const attempt of attemptsIn(chunk, 'REVOKED').filter(isPaid).filter(isWarmRun)) {
+    const differs = attempt.result !== undefined && attempt.result.value !== accepted
+    if (differs && isComparable(chunk, attempt.numericClass ?? '')) noteBlamedState(turn, { job, chunk, attempt })
   }
 }
 
