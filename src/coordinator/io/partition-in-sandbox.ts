@@ -14,6 +14,7 @@ import { type EngineRun, runEngine } from './run-engine.ts'
 /** Cut points, which a program engine writes next to its chunks. */
 const CUTS_FILE = 'cuts.json'
 const MAX_CUTS_BYTES = 16 * 1024 * 1024
+const MAX_UNSYNCED_CHUNKS = 4
 
 export async function partitionInSandbox(
   io: CoordinatorIo,
@@ -23,18 +24,31 @@ export async function partitionInSandbox(
   { signal, warn }: Pick<EngineRun, 'signal' | 'warn'>
 ): Promise<readonly BlobRef[]> {
   const { id, user, spec } = job.record
-  const made: FileRef[] = []
+  const stored: Promise<FileRef>[] = []
   let isStoring = false
   const cut = async (): Promise<unknown> =>
     await cutInSandbox(io, { engine, jobId: id, user, spec, signal, warn, keepsLog: true }, async file => {
       // the partitioner's own files must not count as another program's
       if (!isStoring) content.waitForSpace = await io.waits.spaceWaiter(id, signal)
       isStoring = true
-      made.push({ path: file.path, ...(await content.put(file.data, { signal })) })
+      // the next chunk is read while this one waits for the disk
+      const read = Promise.withResolvers<void>()
+      const put = content.put(withEnd(file.data, read.resolve), { signal }).then(ref => ({ path: file.path, ...ref }))
+      stored.push(put)
+      await Promise.race([read.promise, put])
+      await stored.at(-MAX_UNSYNCED_CHUNKS)
     })
-  const cuts = await io.waits.withDiskSpace(id, signal, cut, outcome => !isStoring && lackedSpace(outcome))
+  const cuts = await io.waits
+    .withDiskSpace(id, signal, cut, outcome => !isStoring && lackedSpace(outcome))
+    .finally(async () => await Promise.allSettled(stored))
+  const made = await Promise.all(stored)
   await io.store.batch([cuts === undefined ? CUTS.delete(id) : CUTS.put(id, cuts)])
   return chunkFiles(made).map(({ sha256, size }) => ({ sha256, size }))
+}
+
+async function* withEnd(data: AsyncIterable<Uint8Array>, onEnd: () => void): AsyncGenerator<Uint8Array> {
+  yield* data
+  onEnd()
 }
 
 /** Runs a partitioner. Returns a program engine's cut points for the assembler. */
