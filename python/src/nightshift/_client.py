@@ -149,6 +149,10 @@ class Client(Connection):
             request["shareAssets"] = True
         if assets:
             request |= {"assets": asset_sources(assets)} | ({} if secret is None else {"secret": secret})
+        local_input = None if source or isinstance(input, Job) or "inputFrom" in request else input
+        if local_input is not None:
+            # Without an input, the request would repeat that of the job that it reuses.
+            intent = intent | {"files": [{"path": "unsent", "sha256": "0" * 64, "size": 0}]}
         if assets or any(map(is_directory, blocks.values())):
             request["allowProcessIsolation"] = allow_process_isolation
             request = prepare_directories(self._connection().endpoint, request, intent, hidden)
@@ -156,8 +160,8 @@ class Client(Connection):
             if app is not None:
                 request.setdefault("name", app)
             self.request("POST", f"{JOBS}/check", request | intent)
-        if not source and input is not None and not isinstance(input, Job) and "inputFrom" not in request:
-            request["files"] = upload_input(self._connection(), input, trust, hidden)
+        if local_input is not None:
+            request["files"] = upload_input(self._connection(), local_input, trust, hidden)
         return request
 
     def job(self, id: str) -> Job:

@@ -21,8 +21,11 @@ export type LocalJob = Omit<JobRequest, BlockKind> & { readonly [Kind in BlockKi
   readonly input?: string | Uint8Array | AsyncIterable<Uint8Array> | undefined
 }
 
-/** With `run`, the request starts a new job, unless the one with `jobId` has started. */
-export type JobIntent = Pick<JobRequest, 'run' | 'jobId'>
+/**
+ * With `run`, the request starts a new job, unless the one with `jobId` has started. `files` stand for an input that
+ * the caller uploads itself.
+ */
+export type JobIntent = Pick<JobRequest, 'run' | 'jobId' | 'files'>
 
 interface BuildOptions extends SendOptions {
   /** the stored secret for assets from a URL or a bucket */
@@ -57,7 +60,7 @@ export async function buildJob(client: ApiClient, job: LocalJob, options: BuildO
   if (options.intent !== undefined) {
     // without an input, a request would repeat that of the job that it reuses
     const files = input === undefined ? request.files : [{ path: 'unsent', sha256: UNKNOWN_HASH, size: 0 }]
-    const draft = { ...request, ...options.intent, files, assets: sources && (await draftAssets(sources, options)) }
+    const draft = { ...request, files, ...options.intent, assets: sources && (await draftAssets(sources, options)) }
     const check = async (shareAssets?: boolean): Promise<void> =>
       await new Jobs(client).check({ ...draft, shareAssets }, dirs)
     request.shareAssets = (await withSharingApproval(options.frontend, request.shareAssets, check)).shareAssets
