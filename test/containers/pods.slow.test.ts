@@ -101,6 +101,7 @@ describe.runIf(HAS_ENGINE)("the chart's pods as unprivileged containers", () => 
     const wanted = async (): Promise<unknown> => JSON.parse(await get(url as string))[valueLocation] as unknown
     expect(await wanted()).toBe(0)
     const mapped = shell(`mkdir work; cd work; echo abc >in
+      export NIGHTSHIFT_SHARE=snapshot
       ns map 'tr a-z A-Z <{} >out; uname -n; id -u; ls /credentials; env | grep -c ns[j]oin || :' ::: in; cat out`)
     await expect.poll(wanted, SLOWLY).toBe(1)
     await startPod(chart['ScaledJob'].spec.jobTargetRef.template.spec as Pod, '--dns=127.0.0.1')
