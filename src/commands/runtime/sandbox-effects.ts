@@ -18,7 +18,8 @@ const NO_QUOTA = /Disk quota exceeded|EDQUOT/
 const NETWORK_ERROR =
   /Network is unreachable|Could not resolve|name resolution|Connection refused|(Couldn't|Failed to) connect|EAI_AGAIN/i
 const OVERLAY_ERROR = /[Ii]nvalid cross-device link|[Vv]alue too large for defined data type|\b(EXDEV|EOVERFLOW)\b/
-const READ_ONLY_ERROR = /Read-only file system/i
+/** Except from ssh, which only misses the chance to note a server's further keys. */
+const READ_ONLY_ERROR = /^(?!.*hostfile_replace_entries).*Read-only file system/im
 const INTERRUPTED_ERROR = /Interrupted system call|\bEINTR\b/
 const OWNERSHIP_ERROR = /\b(chgrp|chown|setfacl)\b.*Invalid argument/
 /** Counters of /proc/net/snmp that grow when a connection or a name lookup fails. */
