@@ -9,6 +9,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
+from multiprocessing import get_context
 from typing import Any
 
 CALLS = {"dask": 1000, "ray": 5000, "pool": 10_000, "nightshift": 10_000}
@@ -83,7 +84,8 @@ def state(system: str) -> dict[str, Any]:
     times = {}
     for name, function, count in ("loader", predict, 60), ("table", look_up, 200):
         start = time.perf_counter()
-        with ProcessPoolExecutor(2) if system == "pool" else Executor(2) as pool:
+        # only a forked process inherits the table
+        with ProcessPoolExecutor(2, get_context("fork")) if system == "pool" else Executor(2) as pool:
             for label in (f"{name}Seconds", f"{name}WarmSeconds"):
                 futures = [pool.submit(function, i) for i in range(count)]
                 assert [future.result() for future in futures] == list(range(count))
