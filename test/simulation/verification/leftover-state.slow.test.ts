@@ -164,6 +164,14 @@ it('does not take rounding in withdrawn results for proof of state', () => {
   expect(outcome).toMatchObject({ state: 'COMPLETED', wrong: 0, honestBanned: 0 })
 })
 
+// With this seed, a volunteer's cold result follows the coordinator's warm one.
+it("does not take rounding in the coordinator's withdrawn result for proof of state", () => {
+  keepRegressionSeed()
+  const pool = { attack: 'blames state', share: 0.3, workers: 10, chunksEach: 2, proven: false } as const
+  const job = { isShort: true, isNoisy: true, checksAll: false, isWarm: true, longTaskMs: 60_000 }
+  expect(runCell({ ...pool, ...job }, 20)).toMatchObject({ state: 'COMPLETED', honestBanned: 0 })
+})
+
 it('does not take a non-deterministic app for one with state', () => {
   const net = new SimulatedNetwork(1, { trusted: ['w'], erratic: () => true })
   net.addWorker('w', HONEST)

@@ -24,7 +24,7 @@ import { doubtPaidResults } from './paid-results.ts'
 import { undoDecision } from './unpaid-results.ts'
 import { payRightResult, payWarmClaims, recordWarmClaim } from '../../billing/warm-claims.ts'
 import { comparesBytes, isComparable, provedNondeterministic } from '../comparability.ts'
-import { mayStemFromState } from './repeat-runs.ts'
+import { mayStemFromState, referenceResult } from './repeat-runs.ts'
 
 const WITHDRAWN = reason('NOT_DETERMINISTIC', 'it came from a warm process, and the chunk needs a cold run')
 
@@ -127,7 +127,9 @@ export function judgeWithdrawnResults(turn: Turn, job: Job, chunk: Chunk, accept
     const found = { job, chunk, attempt }
     if (attempt.result?.value === accepted) payRightResult(turn, found)
     else if (attempt.worker === state.self) {
-      if (mayStemFromState(state, chunk, attempt)) goCold(turn, job, chunk, true)
+      // under a comparator, another machine's result may differ by mere rounding
+      const isAlike = comparesBytes(job) || referenceResult(state, chunk)?.result.value === accepted
+      if (isAlike && mayStemFromState(state, chunk, attempt)) goCold(turn, job, chunk, true)
     }
     // Only its hash is left. Under a comparator that differs by mere rounding, which must not get forgers paid.
     else if (comparesBytes(job)) noteBlamedState(turn, found)
