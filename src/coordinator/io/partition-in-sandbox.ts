@@ -25,12 +25,10 @@ export async function partitionInSandbox(
 ): Promise<readonly BlobRef[]> {
   const { id, user, spec } = job.record
   const stored: Promise<FileRef>[] = []
-  let isStoring = false
   const cut = async (): Promise<unknown> =>
     await cutInSandbox(io, { engine, jobId: id, user, spec, signal, warn, keepsLog: true }, async file => {
       // the partitioner's own files must not count as another program's
-      if (!isStoring) content.waitForSpace = await io.waits.spaceWaiter(id, signal)
-      isStoring = true
+      if (stored.length === 0) content.waitForSpace = await io.waits.spaceWaiter(id, signal)
       // the next chunk is read while this one waits for the disk
       const read = Promise.withResolvers<void>()
       const put = content.put(withEnd(file.data, read.resolve), { signal }).then(ref => ({ path: file.path, ...ref }))
@@ -39,7 +37,7 @@ export async function partitionInSandbox(
       await stored.at(-MAX_UNSYNCED_CHUNKS)
     })
   const cuts = await io.waits
-    .withDiskSpace(id, signal, cut, outcome => !isStoring && lackedSpace(outcome))
+    .withDiskSpace(id, signal, cut, outcome => stored.length === 0 && lackedSpace(outcome))
     .finally(async () => await Promise.allSettled(stored))
   const made = await Promise.all(stored)
   await io.store.batch([cuts === undefined ? CUTS.delete(id) : CUTS.put(id, cuts)])
