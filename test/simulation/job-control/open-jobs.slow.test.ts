@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import type { Job, JobRecord } from '../../../src/coordinator/job-state.ts'
 import { FEED, type FeedEntry } from '../../../src/coordinator/tables.ts'
 import { LIMITS } from '../../../src/model/limits.ts'
-import { expectRateAtMost, HAS_FRESH_SEED } from '../fresh-seeds.ts'
+import { expectRateAtMost } from '../fresh-seeds.ts'
 import { inputsOf, proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import { readReceipt, receiptOf } from '../receipt.ts'
@@ -78,9 +78,9 @@ describe('an open job', () => {
       add(net, 1)
       add(net, 1, true)
       net.run(60_000, ({ record }) => record.verified === 2)
-      const checks = feedOf(net).map(({ checked }) => checked)
-      expect(checks).toEqual([seed === 6 && !HAS_FRESH_SEED ? undefined : checks[0], true])
-      return checks[0] === true
+      const [unasked, ...asked] = feedOf(net).map(({ checked }) => checked)
+      expect(asked).toEqual([true])
+      return unasked === true
     })
   })
 
