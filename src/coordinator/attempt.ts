@@ -53,6 +53,8 @@ interface Lease {
   readonly machineClass?: string
   /** its container may have seen another number of CPUs than other runs */
   readonly isUnpinned?: true
+  /** the chunk's `app` when it was leased; default 0 */
+  readonly app?: number
   /** the settings that it was leased under, see `JobSpec.revisions`; default 0 */
   readonly revision?: number
   /** leased under the `trusted` policy, with no strike since; read it through `attemptPolicy` */

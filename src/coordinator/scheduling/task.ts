@@ -88,10 +88,13 @@ export function specOfRevision<T extends Pick<JobSpec, 'config' | 'revisions'>>(
   return { ...spec, config: { ...spec.config, taskTimeout: earlier.taskTimeout, memoryMiB: earlier.memoryMiB } }
 }
 
-/** What a new attempt records of the job's settings. */
-export function currentRevision(job: Job, chunk: Chunk): Pick<Attempt, 'revision'> {
+/** What a new attempt records of the job's app and settings. */
+export function currentRevision(job: Job, chunk: Chunk): Pick<Attempt, 'app' | 'revision'> {
   const { revisions } = job.record.spec
-  return revisions === undefined ? {} : { revision: replacedTaskOf(job, chunk)?.revision ?? revisions.length }
+  return {
+    ...(chunk.app === undefined ? {} : { app: chunk.app }),
+    ...(revisions === undefined ? {} : { revision: replacedTaskOf(job, chunk)?.revision ?? revisions.length })
+  }
 }
 
 /** Set for a chunk that had begun when its app was replaced. */

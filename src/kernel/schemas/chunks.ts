@@ -60,6 +60,7 @@ const attempt = object({
   ),
   network: optional(text),
   numericClass: optional(text),
+  app: optional(number),
   revision: optional(number),
   machineClass: optional(text),
   isUnpinned: flag,

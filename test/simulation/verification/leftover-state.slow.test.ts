@@ -5,7 +5,7 @@ import type { JobSpec } from '../../../src/model/job.ts'
 import { faultsOf } from '../../../src/verification/coordinator-reputation.ts'
 import { recordOf } from '../../../src/worker/billing/accounts.ts'
 import { keepRegressionSeed } from '../fresh-seeds.ts'
-import { proveAll, simulatedJob } from '../jobs.ts'
+import { proveAll, simulatedJob, taskRef } from '../jobs.ts'
 import { SimulatedNetwork, type SimulatedRun } from '../network.ts'
 import { readReceipt, receiptOf } from '../receipt.ts'
 import type { WorkerBehaviour } from '../simulated-worker.ts'
@@ -111,6 +111,23 @@ it.each([3, 4])('takes revoked results for proof of state, and pays all claims: 
   keepRegressionSeed()
   const pool = { honest: 10, areProven: true, chunks: 120, platforms: NO_REFERENCE }
   expect(run({ ...pool, leftover: LEFTOVERS['a flag'] }, seed).record.leftoverState).toMatchObject({ isProved: true })
+})
+
+it.each([3, 4])('does not take the results of a replaced app for proof of state: seed %i', seed => {
+  keepRegressionSeed()
+  const net = new SimulatedNetwork(seed, { platforms: NO_REFERENCE, leftover: LEFTOVERS['a flag'], unchecked: true })
+  for (let i = 0; i < 10; i++) net.addWorker(`w${i}`, { ...HONEST, network: `w${i}` })
+  const submitted = simulatedJob(ID, { replicas: undefined }, 90_000_000_000n, { platform_config: { warm: true } })
+  proveAll(net, submitted)
+  net.quiet(500)
+  net.submit(submitted, 120)
+  net.run(3_600_000, ({ record }) => record.leftoverState !== undefined)
+  const { record } = findJob(net.coordinator, ID)
+  const app = { ...record.spec.app, hash: 'c'.repeat(64) }
+  const task = taskRef({ ...record, spec: { ...record.spec, app } }, 120)
+  net.onCoordinator({ kind: 'update', jobId: ID, update: { settings: {} }, replacement: { app, params: {}, task } })
+  net.run(3_600_000)
+  expect(record).toMatchObject({ state: 'COMPLETED', strikes: 0, leftoverState: { isProved: false } })
 })
 
 describe('state that shows only after more chunks than are replayed', () => {

@@ -1,6 +1,7 @@
 // Carries out the plans of cold-checks.ts.
 import { reason } from '../../../model/reasons.ts'
 import {
+  type Attempt,
   attemptsIn,
   hostOf,
   isPaid,
@@ -126,6 +127,7 @@ export function judgeWithdrawnResults(turn: Turn, job: Job, chunk: Chunk, accept
     if (attempt.reason.text !== WITHDRAWN.text) continue
     const found = { job, chunk, attempt }
     if (attempt.result?.value === accepted) payRightResult(turn, found)
+    else if (!ranSameApp(chunk, attempt)) continue
     else if (attempt.worker === state.self) {
       // under a comparator, another machine's result may differ by mere rounding
       const isAlike = comparesBytes(job) || referenceResult(state, chunk)?.result.value === accepted
@@ -142,8 +144,14 @@ export function judgeRevokedResults(turn: Turn, job: Job, chunk: Chunk, accepted
   if (job.record.leftoverState?.isProved !== false || provedNondeterministic(job) || !comparesBytes(job)) return
   for (const attempt of attemptsIn(chunk, 'REVOKED').filter(isPaid).filter(isWarmRun)) {
     const differs = attempt.result !== undefined && attempt.result.value !== accepted
-    if (differs && isComparable(chunk, attempt.numericClass ?? '')) noteBlamedState(turn, { job, chunk, attempt })
+    const isAlike = ranSameApp(chunk, attempt) && isComparable(chunk, attempt.numericClass ?? '')
+    if (differs && isAlike) noteBlamedState(turn, { job, chunk, attempt })
   }
+}
+
+/** A chunk that starts again takes the job's newest app, whose results say nothing about those of an earlier one. */
+function ranSameApp(chunk: Chunk, attempt: Attempt): boolean {
+  return (attempt.app ?? 0) === (chunk.app ?? 0)
 }
 
 /**
