@@ -83,6 +83,9 @@ def test_steers_a_job_and_reuses_its_results(app: Path, remote: nightshift.Clien
     again = remote.run(reuse=job, input=b"a\nc\n")
     assert again.wait()["reuse"] == {"job": job.id, "chunks": 1, "notReused": {"INPUT_CHANGED": 1}}
     assert json.loads(again.results()[0].text())["counts"] == {"a": 1, "c": 1}
+    from_directory = remote.run(app, reuse=job, input=b"d\nb\n", params={"partitioner": {"count": 1}})
+    assert from_directory.wait()["reuse"] == {"job": job.id, "chunks": 1, "notReused": {"INPUT_CHANGED": 1}}
+    assert json.loads(from_directory.results()[0].text())["counts"] == {"b": 1, "d": 1}
 
 
 def test_withholds_hidden_files_from_a_remote_coordinator(app: Path, remote: nightshift.Client, tmp_path: Path) -> None:
