@@ -1,6 +1,6 @@
 // Preloaded into a program, this hides CPU features from it, so that its libraries run their code for an older CPU at
-// native speed. CPU_LEVEL is 3 (AVX2, as on Haswell), 2 (SSE4.2, as on Nehalem) or 1 (SSE2, as in QEMU by default). It
-// needs CPUID faulting, and does nothing without that.
+// native speed. CPU_LEVEL is 3 (AVX2, as on Haswell), 2 (SSE4.2, as on Nehalem) or 1 (SSE2, as in QEMU by default). On a
+// CPU without CPUID faulting, it reaches only the libraries that trap-cpuid.ts has changed.
 #define _GNU_SOURCE
 #include <asm/prctl.h>
 #include <cpuid.h>
@@ -9,6 +9,8 @@
 #include <sys/syscall.h>
 #include <ucontext.h>
 #include <unistd.h>
+
+enum { CPUID = 0xa20f, TRAP = 0x90f4 };
 
 static int level;
 
@@ -22,7 +24,8 @@ sighandler_t signal(int number, sighandler_t handler) {
 
 static void answer_cpuid(int number, siginfo_t *info, void *context) {
   greg_t *registers = ((ucontext_t *)context)->uc_mcontext.gregs;
-  if (info->si_code != SI_KERNEL || *(unsigned short *)registers[REG_RIP] != 0xa20f) {
+  const unsigned short *instruction = (unsigned short *)registers[REG_RIP];
+  if (info->si_code != SI_KERNEL || (*instruction != CPUID && *instruction != TRAP)) {
     bsd_signal(number, SIG_DFL);
     return;
   }

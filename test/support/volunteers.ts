@@ -1,4 +1,4 @@
-import { mkdir, readdir, stat, writeFile } from 'node:fs/promises'
+import { glob, mkdir, readdir, rm, stat, writeFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { exec, ROOT } from '../upgrade/releases.ts'
 import { archiveOf, busyboxLayer, makeImage } from '../containers/support/image.ts'
@@ -10,6 +10,7 @@ import type { MachineView } from '../../src/coordinator/reports/views.ts'
 import { ImageBuilder } from '../../src/runtime/images/recipes/image-builder.ts'
 import { type Recipe, readRecipe } from '../../src/runtime/images/recipes/recipe.ts'
 import { cacheDirectory } from '../../src/util/paths.ts'
+import { trapCpuid } from './trap-cpuid.ts'
 import { UserMachines } from './user-machines.ts'
 
 /** The variables cover numpy and libm on a machine where older-cpu.c has no effect. */
@@ -26,18 +27,26 @@ const CPU_KINDS = {
 export type CpuKind = keyof typeof CPU_KINDS
 type Volunteer = `host${number}`
 
-/** Gives containers an older CPU, and replaces the app's files by those in `dir`/forged. */
+/**
+ * Gives containers an older CPU, for which the image's libraries are replaced by those in `dir`/trapped. The app's
+ * files are replaced by those in `dir`/forged.
+ */
 function bubblewrapWrapper(dir: string, kind: CpuKind): string {
   // older-cpu.c needs SIGSEGV for itself
   const env = Object.entries({ LD_PRELOAD: '/extra/cpu.so', R_NO_SEGV_HANDLER: 1, ...CPU_KINDS[kind].env })
   return `#!/bin/bash
-    shopt -s nullglob
+    shopt -s nullglob globstar
     [[ " $* " = *" --tmpfs /extra "* ]] || exec /usr/bin/bwrap "$@"
     args=()
     while [ "$1" != -- ]; do
       [ "$1 $2" != '--remount-ro /extra' ] || args+=(--ro-bind ${dir}/cpu.so /extra/cpu.so)
+      [ "$1 $3" != '--ro-bind /' ] || image=$2
       args+=("$1")
       shift
+    done
+    for file in ${kind === 'native' ? '' : `${dir}/trapped/**/*.so*`}; do
+      library=\${file#${dir}/trapped}
+      [ ! -f "$image$library" ] || args+=(--ro-bind "$file" "$library")
     done
     for file in ${dir}/forged/*; do args+=(--ro-bind "$file" "${APP_DIR}/\${file##*/}"); done
     exec /usr/bin/bwrap "\${args[@]}" ${env.map(([name, value]) => `--setenv ${name} ${value}`).join(' ')} "$@"`
@@ -148,6 +157,22 @@ export class VolunteerPool {
     await this.machines.output(`NIGHTSHIFT_CACHE=$PWD/cache NIGHTSHIFT_TRUSTED_FOLDERS=$PWD/${name} \
       nightshift image build ${name}
       rm -rf cache ${name}/{image.json,requirements.txt}`)
+  }
+
+  /** Shows the volunteers' older CPUs to a library of an app's image that asks the CPU itself for its features. */
+  async trapLibrary(path: string, name: string): Promise<void> {
+    const trapped = this.machines.path('trapped')
+    await mkdir(trapped, { recursive: true })
+    for (const layer of (await buildRecipe(join(ROOT, path))).filter(entry => entry.endsWith('.tar.gz'))) {
+      const { stdout } = await exec('tar', ['-tf', layer], { maxBuffer: Infinity })
+      const members = stdout.split('\n').filter(member => basename(member).startsWith(name))
+      if (members.length > 0) await exec('tar', ['-xf', layer, '-C', trapped, ...members])
+    }
+    const [library] = await Array.fromAsync(glob(join(trapped, '**', `${name}*`)))
+    if (library === undefined) throw new Error(`the image of ${path} has no ${name}`)
+    await trapCpuid(library)
+    for (const on of this.names) await exec('cp', ['-r', trapped, join(this.forgeriesOf(on), '..')])
+    await rm(trapped, { recursive: true })
   }
 
   /** Gives the lab the image `localhost/box:1`, which has only BusyBox. */

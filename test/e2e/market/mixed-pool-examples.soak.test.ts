@@ -1,15 +1,12 @@
-import { readFileSync } from 'node:fs'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { UserMachines } from '../../support/user-machines.ts'
 import { VolunteerPool } from '../../support/volunteers.ts'
 import { expectHonestDifferences, pardonForger, runWithForger } from './mixed-pool.ts'
 import { whyNoNetworks } from '../../support/netns.ts'
 
-// ONNX Runtime and x264 ask the CPU itself for its features.
-const canHideFeatures = /\bcpuid_fault\b/.test(readFileSync('/proc/cpuinfo', 'utf8'))
 const hasNetworks = (await whyNoNetworks()) === undefined
 
-describe.runIf(hasNetworks && canHideFeatures)('on volunteers whose CPUs differ', { timeout: 1_800_000 }, () => {
+describe.runIf(hasNetworks)('on volunteers whose CPUs differ', { timeout: 1_800_000 }, () => {
   let machines: UserMachines
   let pool: VolunteerPool
   beforeAll(async () => {
@@ -21,6 +18,7 @@ describe.runIf(hasNetworks && canHideFeatures)('on volunteers whose CPUs differ'
 
   it('video pays the honest ones, and catches one that changes a single frame', async () => {
     await pool.install('examples/video')
+    await pool.trapLibrary('examples/video', 'libx264.so')
     // x264 gives the same bytes from SSSE3 on
     await pool.setCpu('host4', 'sse2')
     await machines.output(`mkdir videos
@@ -38,7 +36,9 @@ describe.runIf(hasNetworks && canHideFeatures)('on volunteers whose CPUs differ'
 
   it('feature-extraction pays the honest ones, and catches one that changes a single value', async () => {
     await pool.install('examples/feature-extraction')
-    await pool.setCpu('host4', 'nehalem')
+    await pool.trapLibrary('examples/feature-extraction', 'onnxruntime_pybind11_state')
+    // two hosts must differ for a rule to be proposed, and a native CPU may be no newer than Haswell
+    for (const host of ['host3', 'host4'] as const) await pool.setCpu(host, 'nehalem')
     await machines.output('grep . /usr/share/common-licenses/GPL-3 | head -n 400 >texts.txt')
     const options = '--input texts.txt --param partitioner.count=20'
     const result = 'sums / np.linalg.norm(sums, axis=1, keepdims=True)'
