@@ -3,9 +3,10 @@ import { newJob } from '../../../src/coordinator/jobs.ts'
 import { newWorker } from '../../../src/coordinator/workers.ts'
 import { drawByHost } from '../../../src/coordinator/verification/collusion/hosts.ts'
 import { canRunReference } from '../../../src/coordinator/verification/local-checks.ts'
+import { TRUSTED_AUDIT_RATE } from '../../../src/verification/audit-draw.ts'
 import { appClass, newWorkerReputation } from '../../../src/verification/worker-reputation.ts'
 import { FULL } from '../../support/full.ts'
-import { keepRegressionSeed } from '../fresh-seeds.ts'
+import { expectRateAtMost, keepRegressionSeed } from '../fresh-seeds.ts'
 import { disconnectWorkers, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import { SeededRandom } from '../random.ts'
@@ -113,26 +114,30 @@ describe('a trusted worker', () => {
   })
 
   it('cannot learn which results are audited before revealing them', () => {
-    const net = new SimulatedNetwork(6, { trusted: ['friend'], unchecked: true })
-    net.addWorker('friend', { taskMs: 50, slots: 32, lies: true })
-    const hear = net.onCoordinator.bind(net)
-    const [bound, stillWanted] = [new Set<number>(), new Set<number>()]
-    // It disconnects between commit and reveal, to see which chunks a reference run decides meanwhile.
-    net.onCoordinator = event => {
-      const { commit, reveal } = event.kind === 'message' ? event.message : {}
-      if (commit?.attempt !== undefined) bound.add(commit.attempt.chunk)
-      if (reveal?.attempt === undefined || stillWanted.has(reveal.attempt.chunk)) hear(event)
-    }
-    net.submit(simulatedJob(ID, { replicas: undefined, trust: 'private' }, 90_000_000_000n), 300)
-    for (let round = 0; round < 4; round++) {
-      net.run(1000)
-      const comeBack = disconnectWorkers(net, ['friend'])
-      net.quiet(6000)
-      for (const chunk of bound) stillWanted.add(chunk)
-      comeBack(['friend'])
-    }
-    expect(net.coordinator.incidents.map(({ worker }) => worker)).toContain('friend')
-    expect(net.wrong(ID)).toEqual([])
+    // this often, none of the 300 results is audited
+    expectRateAtMost((1 - TRUSTED_AUDIT_RATE) ** 300, 20, seed => {
+      const net = new SimulatedNetwork(seed, { trusted: ['friend'], unchecked: true })
+      net.addWorker('friend', { taskMs: 50, slots: 32, lies: true })
+      const hear = net.onCoordinator.bind(net)
+      const [bound, stillWanted] = [new Set<number>(), new Set<number>()]
+      // It disconnects between commit and reveal, to see which chunks a reference run decides meanwhile.
+      net.onCoordinator = event => {
+        const { commit, reveal } = event.kind === 'message' ? event.message : {}
+        if (commit?.attempt !== undefined) bound.add(commit.attempt.chunk)
+        if (reveal?.attempt === undefined || stillWanted.has(reveal.attempt.chunk)) hear(event)
+      }
+      net.submit(simulatedJob(ID, { replicas: undefined, trust: 'private' }, 90_000_000_000n), 300)
+      for (let round = 0; round < 4; round++) {
+        net.run(1000)
+        const comeBack = disconnectWorkers(net, ['friend'])
+        net.quiet(6000)
+        for (const chunk of bound) stillWanted.add(chunk)
+        comeBack(['friend'])
+      }
+      const isCaught = net.coordinator.incidents.some(({ worker }) => worker === 'friend')
+      expect(net.wrong(ID)).toHaveLength(isCaught ? 0 : 300)
+      return !isCaught
+    })
   })
 
   it.each([

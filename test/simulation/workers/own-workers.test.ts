@@ -4,7 +4,9 @@ import { Turn } from '../../../src/coordinator/turn.ts'
 import { strike } from '../../../src/coordinator/verification/pipeline/strikes.ts'
 import { available, userAccount } from '../../../src/ledger/accounts.ts'
 import { reason } from '../../../src/model/reasons.ts'
+import { TRUSTED_AUDIT_RATE } from '../../../src/verification/audit-draw.ts'
 import { newWorkerReputation } from '../../../src/verification/worker-reputation.ts'
+import { expectRateAtMost } from '../fresh-seeds.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 
@@ -77,15 +79,20 @@ describe('own workers', () => {
   })
 
   it.each([[[]], [['desktop']]])('have all their results computed again if one is wrong, beside %j', others => {
-    const net = new SimulatedNetwork(1, { unchecked: true })
-    net.addWorker('laptop', { taskMs: 100, slots: 1, lies: true })
-    for (const name of others) net.addWorker(name, { taskMs: 400, slots: 1 })
-    for (const peer of ['laptop', ...others]) net.onCoordinator({ kind: 'own-machine', peer, isOwn: true })
-    const record = simulatedJob(ID, ADAPTIVE, 0n)
-    net.submit(record, 400)
-    net.run(3_600_000)
-    expect(record).toMatchObject({ state: 'COMPLETED', strikes: 0, contradicted: ['laptop'] })
-    expect(net.wrong(ID)).toEqual([])
+    // this often, none of the laptop's 300 or more results is audited
+    expectRateAtMost((1 - TRUSTED_AUDIT_RATE) ** 300, 6, seed => {
+      const net = new SimulatedNetwork(seed, { unchecked: true })
+      net.addWorker('laptop', { taskMs: 100, slots: 1, lies: true })
+      for (const name of others) net.addWorker(name, { taskMs: 400, slots: 1 })
+      for (const peer of ['laptop', ...others]) net.onCoordinator({ kind: 'own-machine', peer, isOwn: true })
+      const record = simulatedJob(ID, ADAPTIVE, 0n)
+      net.submit(record, 400)
+      net.run(3_600_000)
+      expect(record).toMatchObject({ state: 'COMPLETED', strikes: 0 })
+      if (record.contradicted === undefined) return true
+      expect([record.contradicted, net.wrong(ID)]).toEqual([['laptop'], []])
+      return false
+    })
   })
 
   it('respect the parallelism limit', () => {
