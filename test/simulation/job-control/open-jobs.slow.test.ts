@@ -40,25 +40,36 @@ const feedOf = (net: SimulatedNetwork): readonly FeedEntry[] =>
 
 describe('an open job', () => {
   it.each([1000, 2 * HOUR_MS])('revokes and replaces the results of a forger, with tasks of %i ms', async taskMs => {
-    const net = pool(1, taskMs, { lies: ({ ran }) => ran >= 10 })
-    const job = start(net, 0, { open: true, estimate: taskMs / 1000 })
-    for (let round = 0; round < 10; round++) {
-      add(net, 10)
-      net.run(100 * taskMs, ({ record }) => record.verified === record.chunkCount)
+    const caught: SimulatedNetwork[] = []
+    // the job checks a sample, which can miss all of some 15 forgeries
+    expectRateAtMost(0.3, 20, seed => {
+      const net = pool(seed, taskMs, { lies: ({ ran }) => ran >= 10 })
+      const job = start(net, 0, { open: true, estimate: taskMs / 1000 })
+      for (let round = 0; round < 10; round++) {
+        add(net, 10)
+        net.run(100 * taskMs, ({ record }) => record.verified === record.chunkCount)
+      }
+      expect(job.record.reason).toBeUndefined()
+      expect(job.record).toMatchObject({ state: 'RUNNING', verified: 100 })
+      net.onCoordinator({ kind: 'close', jobId: ID })
+      net.run(100 * taskMs)
+      expect(job.record.state).toBe('COMPLETED')
+      if (job.record.strikes > 0) caught.push(net)
+      return job.record.strikes === 0
+    })
+    let revocations = 0
+    for (const net of caught) {
+      expect(net.wrong(ID)).toEqual([])
+      const feed = feedOf(net)
+      const revoked = feed.filter(({ kind }) => kind === 'revoked')
+      revocations += revoked.length
+      for (const { chunk, key, workers } of revoked) {
+        expect([key, workers]).toEqual([`k${chunk}`, expect.arrayContaining(['last'])])
+        expect(feed.findLast(entry => entry.chunk === chunk)?.kind).toBe('accepted')
+      }
+      expect(readReceipt(await receiptOf(net, ID)).statement.decided).toBe(100)
     }
-    expect(job.record.reason).toBeUndefined()
-    expect(job.record).toMatchObject({ state: 'RUNNING', verified: 100 })
-    net.onCoordinator({ kind: 'close', jobId: ID })
-    net.run(100 * taskMs)
-    expect([job.record.state, net.wrong(ID)]).toEqual(['COMPLETED', []])
-    const feed = feedOf(net)
-    const revoked = feed.filter(({ kind }) => kind === 'revoked')
-    expect(revoked.length).toBeGreaterThan(0)
-    for (const { chunk, key, workers } of revoked) {
-      expect([key, workers]).toEqual([`k${chunk}`, expect.arrayContaining(['last'])])
-      expect(feed.findLast(entry => entry.chunk === chunk)?.kind).toBe('accepted')
-    }
-    expect(readReceipt(await receiptOf(net, ID)).statement.decided).toBe(100)
+    expect(revocations).toBeGreaterThan(0)
   })
 
   it.each([undefined, 1])('checks each result that asks for it, with replicas %s', replicas => {

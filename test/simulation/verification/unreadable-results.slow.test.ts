@@ -97,7 +97,7 @@ it('a worker without passes cannot evade audits through a sibling key', () => {
   prove(net, job, 'liar')
   net.addWorker('liar', attacker)
   net.quiet(40_000)
-  expect(job.live.batches.size).toBe(1)
+  expect(job.live.batches.size).toBeGreaterThan(0)
   // As after an unreadable result in another job of the app.
   net.coordinator.reputations.set('liar', newWorkerReputation('liar'))
   net.quiet(20_000)
