@@ -1,4 +1,5 @@
 import { describe, expect, it, onTestFinished } from 'vitest'
+import { until } from '../../support/command.ts'
 import { lend, peerOf } from './browser.ts'
 import { canBrowse, WebLab } from './lab.ts'
 import { openWebKit } from './webkit.ts'
@@ -21,10 +22,15 @@ describe.runIf(await canBrowse('WebKitWebDriver', 'xvfb-run', 'clang'))('a tab o
     }
     for (const [app, results] of Object.entries(expected)) {
       const before = await lab.worker(peer)
-      expect((await lab.run(app, 2, '--replicas 2')).state).toBe('COMPLETED')
-      expect(await lab.results(app)).toEqual(results)
+      // a tab is far slower at Python, so a reference run can decide a chunk that it is late with
+      await until(async () => {
+        const job = await lab.run(app, 2, '--replicas 2')
+        expect(job).toMatchObject({ state: 'COMPLETED', disputes: 0, warnings: [] })
+        expect(await lab.results(app)).toEqual(results)
+        return ((await lab.worker(peer))?.accepted ?? 0) >= (before?.accepted ?? 0) + 2
+      }, 600_000)
       const after = await lab.worker(peer)
-      expect(after).toMatchObject({ name: 'Safari', strikes: 0, accepted: (before?.accepted ?? 0) + 2 })
+      expect(after).toMatchObject({ name: 'Safari', strikes: 0 })
       expect(Number(after?.earned)).toBeGreaterThan(Number(before?.earned))
     }
   }, 900_000)
