@@ -29,14 +29,19 @@ export class LockTable<Request extends LockRequest> {
     this.#onAnswer = onAnswer
   }
 
-  /** Answers now or later. Returns false if waiting would be a deadlock. */
-  acquire(path: string, request: Request): boolean {
+  /**
+   * Answers now or later. Returns the requests whose runs must end, because waiting would be a deadlock.
+   * @param isPinned true for a command that cannot simply run again, which others therefore give way to
+   */
+  acquire(path: string, request: Request, isPinned: (seq: number) => boolean): readonly Request[] {
     const lock = this.#locks.getOrInsertComputed(path, () => ({ holder: request.seq, isOccupied: false, waiting: [] }))
     const mustWait = lock.holder !== request.seq && !(lock.isOccupied && request.claimed !== undefined)
-    if (mustWait && this.#waitsFor(lock.holder, request.seq)) return false
+    const isDeadlock = mustWait && this.#waitsFor(lock.holder, request.seq)
+    if (isDeadlock && (!isPinned(request.seq) || this.#waitsFor(lock.holder, request.seq, isPinned))) return [request]
+    const between = isDeadlock ? this.#waitingBetween(lock.holder, request.seq) : []
     lock.waiting.push(request)
     this.#answer(path, lock)
-    return true
+    return between.filter(({ seq }) => !isPinned(seq))
   }
 
   /** The holder has removed its directory, and keeps the lock until its changes are committed. */
@@ -77,11 +82,19 @@ export class LockTable<Request extends LockRequest> {
     for (const [path, { holder }] of this.#locks) if (holder === seq) this.#used.add(path)
   }
 
-  #waitsFor(waiter: number, target: number): boolean {
+  /** One request of each command through which `waiter` waits for `target`. */
+  #waitingBetween(waiter: number, target: number): readonly Request[] {
+    const requests = [...this.#locks.values()].flatMap(({ waiting }) => waiting)
+    const bySeq = new Map(requests.map(request => [request.seq, request]))
+    return [...bySeq.values()].filter(({ seq }) => this.#waitsFor(waiter, seq) && this.#waitsFor(seq, target))
+  }
+
+  /** @param counts which commands' requests to follow */
+  #waitsFor(waiter: number, target: number, counts: (seq: number) => boolean = () => true): boolean {
     const reached = new Set([waiter])
     for (const seq of reached)
       for (const { holder, waiting } of this.#locks.values())
-        if (waiting.some(request => request.seq === seq)) reached.add(holder)
+        if (counts(seq) && waiting.some(request => request.seq === seq)) reached.add(holder)
     return reached.has(target)
   }
 }

@@ -13,7 +13,9 @@ export function decideIntent(job: CommandTable, machine: JobMachine, { seq, id, 
   if (task === undefined || task.state === 'done' || machine.cancelled.has(seq)) return
   if ('path' in intent) {
     const claimed = intent.kind === 'claim' ? intent.path : undefined
-    if (!job.locks.acquire(intent.path, { seq, id, machine, claimed })) job.cancelRun(machine, seq)
+    const hasConnected = (other: number): boolean => job.outsideRuns.of(other) > 0
+    for (const loser of job.locks.acquire(intent.path, { seq, id, machine, claimed }, hasConnected))
+      job.cancelRun(loser.machine, loser.seq)
     return
   }
   if (!job.outsideRuns.has(seq, run)) {
