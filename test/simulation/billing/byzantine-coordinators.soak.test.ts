@@ -12,6 +12,8 @@ function job(coordinator: string, chunks: number): PlannedJob {
     coordinator,
     chunks,
     replicas: undefined,
+    // only a sampled job has draws to rig
+    confidence: 99,
     budget: 10n ** 11n,
     jobTimeoutS: 0,
     allowPartial: false,
@@ -57,6 +59,7 @@ describe('honest workers', () => {
   it.each(BYZANTINE_COORDINATORS.flatMap(({ name }) => (name === LOOKS_HONEST ? [] : [[name]])))(
     'eventually refuse a %s and keep working for an honest coordinator',
     async name => {
+      let refusals = 0
       for (let seed = 1; seed <= SEEDS; seed++) {
         const sawDraws = new Set<string>()
         const {
@@ -66,10 +69,12 @@ describe('honest workers', () => {
         expect(violation, `seed ${seed}`).toBeUndefined()
         // a worker that is proven only at the job's end gets no draw
         const wronged = name === 'rigger' ? sawDraws.size : WORKERS
-        expect(counts.get(`honest worker refuses ${name}`), `seed ${seed}`).toBe(wronged)
+        expect(counts.get(`honest worker refuses ${name}`) ?? 0, `seed ${seed}`).toBe(wronged)
+        refusals += wronged
         expect(counts.get('job COMPLETED')).toBe(1)
         expect([...counts.keys()].filter(what => what.startsWith('strike'))).toEqual([])
       }
+      expect(refusals).toBeGreaterThan(SEEDS)
     },
     SEEDS * 60_000
   )

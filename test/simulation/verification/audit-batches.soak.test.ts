@@ -21,6 +21,7 @@ function longJob(): Scenario {
         coordinator: 'c1',
         chunks: CHUNKS,
         replicas: undefined,
+        confidence: 99,
         budget: 10n ** 11n,
         jobTimeoutS: 0,
         allowPartial: false,
