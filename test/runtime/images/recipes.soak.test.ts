@@ -1,8 +1,9 @@
 import { execFileSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
-import { mkdir, readdir, readFile, writeFile } from 'node:fs/promises'
+import { mkdir, readdir, readFile, readlink, writeFile } from 'node:fs/promises'
 import { join, relative } from 'node:path'
 import { beforeAll, describe, expect, it } from 'vitest'
+import { IMAGE_MODELS_SLOT } from '../../../src/model/asset.ts'
 import { type BuiltImage, ImageBuilder } from '../../../src/runtime/images/recipes/image-builder.ts'
 import { completeRecipe, readRecipe, type Recipe } from '../../../src/runtime/images/recipes/recipe.ts'
 import { readArchive } from '../../../src/runtime/images/archive.ts'
@@ -50,9 +51,11 @@ describe.runIf(hasPackages)('an image made from packages', () => {
       models: [{ name: 'me/tuned', folder: 'tuned' }],
       script: { run: 'turn.py' }
     })
-    const { root, config } = await unpacked(await builderIn(join(dir, 'cache')).build(recipe), join(dir, 'made'))
+    const image = await builderIn(join(dir, 'cache')).build(recipe)
+    const { root, config } = await unpacked(image, join(dir, 'made'))
     expect(await readFile(join(root, 'light'), 'utf8')).toBe('heavy')
-    expect(await readdir(join(root, 'models/me/tuned'))).toEqual([])
+    expect(await readlink(join(root, 'models'))).toContain(IMAGE_MODELS_SLOT)
+    expect(image.models?.files ?? []).toEqual([])
     expect(config).toContain('HF_HUB_OFFLINE=1')
   })
 
