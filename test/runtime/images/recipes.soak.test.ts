@@ -55,7 +55,7 @@ describe.runIf(hasPackages)('an image made from packages', () => {
     const { root, config } = await unpacked(image, join(dir, 'made'))
     expect(await readFile(join(root, 'light'), 'utf8')).toBe('heavy')
     expect(await readlink(join(root, 'models'))).toContain(IMAGE_MODELS_SLOT)
-    expect(image.models?.files ?? []).toEqual([])
+    expect(image.models?.files.map(({ path }) => path)).toEqual(['models--me--tuned/refs/main'])
     expect(config).toContain('HF_HUB_OFFLINE=1')
   })
 
