@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import type { Job, JobRecord } from '../../../src/coordinator/job-state.ts'
 import { FEED, type FeedEntry } from '../../../src/coordinator/tables.ts'
 import { LIMITS } from '../../../src/model/limits.ts'
-import { expectRateAtMost } from '../fresh-seeds.ts'
+import { expectRateAtMost, HAS_FRESH_SEED } from '../fresh-seeds.ts'
 import { inputsOf, proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import { readReceipt, receiptOf } from '../receipt.ts'
@@ -54,22 +54,21 @@ describe('an open job', () => {
       net.onCoordinator({ kind: 'close', jobId: ID })
       net.run(100 * taskMs)
       expect(job.record.state).toBe('COMPLETED')
+      if (seed === 1 && !HAS_FRESH_SEED) expect(job.record.strikes).toBeGreaterThan(0)
       if (job.record.strikes > 0) caught.push(net)
       return job.record.strikes === 0
     })
-    let revocations = 0
     for (const net of caught) {
       expect(net.wrong(ID)).toEqual([])
       const feed = feedOf(net)
       const revoked = feed.filter(({ kind }) => kind === 'revoked')
-      revocations += revoked.length
+      expect(revoked.length).toBeGreaterThan(0)
       for (const { chunk, key, workers } of revoked) {
         expect([key, workers]).toEqual([`k${chunk}`, expect.arrayContaining(['last'])])
         expect(feed.findLast(entry => entry.chunk === chunk)?.kind).toBe('accepted')
       }
       expect(readReceipt(await receiptOf(net, ID)).statement.decided).toBe(100)
     }
-    expect(revocations).toBeGreaterThan(0)
   })
 
   it.each([undefined, 1])('checks each result that asks for it, with replicas %s', replicas => {
@@ -91,6 +90,7 @@ describe('an open job', () => {
       net.run(60_000, ({ record }) => record.verified === 2)
       const [unasked, ...asked] = feedOf(net).map(({ checked }) => checked)
       expect(asked).toEqual([true])
+      if (seed === 6 && !HAS_FRESH_SEED) expect(unasked).toBeUndefined()
       return unasked === true
     })
   })

@@ -6,7 +6,7 @@ import { canRunReference } from '../../../src/coordinator/verification/local-che
 import { TRUSTED_AUDIT_RATE } from '../../../src/verification/audit-draw.ts'
 import { appClass, newWorkerReputation } from '../../../src/verification/worker-reputation.ts'
 import { FULL } from '../../support/full.ts'
-import { expectRateAtMost, keepRegressionSeed } from '../fresh-seeds.ts'
+import { expectRateAtMost, HAS_FRESH_SEED, keepRegressionSeed } from '../fresh-seeds.ts'
 import { disconnectWorkers, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import { SeededRandom } from '../random.ts'
@@ -136,6 +136,7 @@ describe('a trusted worker', () => {
       }
       const isCaught = net.coordinator.incidents.some(({ worker }) => worker === 'friend')
       expect(net.wrong(ID)).toHaveLength(isCaught ? 0 : 300)
+      if (seed === 6 && !HAS_FRESH_SEED) expect(isCaught).toBe(true)
       return !isCaught
     })
   })

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import type { Job } from '../../../src/coordinator/job-state.ts'
 import { newWorkerReputation, passesOf } from '../../../src/verification/worker-reputation.ts'
-import { keepRegressionSeed } from '../fresh-seeds.ts'
+import { HAS_FRESH_SEED, keepRegressionSeed } from '../fresh-seeds.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 
@@ -98,6 +98,7 @@ it('a worker without passes cannot evade audits through a sibling key', () => {
   net.addWorker('liar', attacker)
   net.quiet(40_000)
   expect(job.live.batches.size).toBeGreaterThan(0)
+  if (!HAS_FRESH_SEED) expect(job.live.batches.size).toBe(1)
   // As after an unreadable result in another job of the app.
   net.coordinator.reputations.set('liar', newWorkerReputation('liar'))
   net.quiet(20_000)

@@ -6,7 +6,7 @@ import { available, userAccount } from '../../../src/ledger/accounts.ts'
 import { reason } from '../../../src/model/reasons.ts'
 import { TRUSTED_AUDIT_RATE } from '../../../src/verification/audit-draw.ts'
 import { newWorkerReputation } from '../../../src/verification/worker-reputation.ts'
-import { expectRateAtMost } from '../fresh-seeds.ts'
+import { expectRateAtMost, HAS_FRESH_SEED } from '../fresh-seeds.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 
@@ -89,6 +89,7 @@ describe('own workers', () => {
       net.submit(record, 400)
       net.run(3_600_000)
       expect(record).toMatchObject({ state: 'COMPLETED', strikes: 0 })
+      if (seed === 1 && !HAS_FRESH_SEED) expect(record.contradicted).toEqual(['laptop'])
       if (record.contradicted === undefined) return true
       expect([record.contradicted, net.wrong(ID)]).toEqual([['laptop'], []])
       return false
